@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { believe } from '@skep/cli/trust.ts'
 import { openSigner } from './client-key.ts'
 import { Disk } from './disk/disk.ts'
+import { preallocator } from './disk/preallocate.ts'
 import { readWhole, writeWhole } from './files.ts'
 import { BOOTSTRAP, type Dht, openDht } from './finding/dht/dht.ts'
 import { openClusters } from './finding/local/clusters.ts'
@@ -31,7 +32,10 @@ export async function openWays({ config, isDefault, version, log, ends }: Openin
       ? await openSigner(keyFileBeside(process.env), false)
       : await openSigner(config.clientKeyFile, true)
   await believe(config.ca)
-  const disk = new Disk({ recheckAll: config.recheck === 'all' })
+  const preallocate = config.allocation === 'full' ? preallocator() : null
+  if (config.allocation === 'full' && preallocate === null)
+    log.warn('--allocation full needs Linux: files are sparse here')
+  const disk = new Disk({ recheckAll: config.recheck === 'all', preallocate })
   ends.push(() => disk.close())
   const peers = await openPort(
     { flag: '--listen-port', port: config.listenPort, isDefault: isDefault('listenPort') },

@@ -34,6 +34,7 @@ export type AgentConfig = {
   readonly watchDir: string | null
   readonly shareDirs: readonly string[]
   readonly recheck: 'changed' | 'all'
+  readonly allocation: 'sparse' | 'full'
   readonly listenHost: string
   readonly listenPort: number
   readonly controlHost: string
@@ -120,6 +121,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     default: 'changed',
     sentence:
       'What of a file is read back from its disk and hashed before it is called complete: what this run has not hashed yet, or all of it.',
+  },
+  allocation: {
+    flag: 'allocation',
+    group: 'agent',
+    type: choice('sparse', 'full'),
+    default: 'sparse',
+    sentence:
+      'When a file takes its room on the disk: piece by piece, or all of it with its first piece (Linux), so that it lies in few extents and a disk that is too small shows at once.',
   },
   listenHost: {
     flag: 'listen-host',

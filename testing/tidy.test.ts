@@ -159,7 +159,7 @@ const WALLS: readonly Wall[] = [
 
 /** The one file (or folder) that may import a package; replacing the package is a change there. */
 const DOORS: Record<string, readonly string[]> = {
-  koffi: ['tracker/native/libc.ts', 'load/udp/mmsg.ts', 'agent/disk/hashing/lanes.ts'],
+  koffi: ['tracker/native/libc.ts', 'load/udp/mmsg.ts', 'agent/disk/native.ts'],
   'classic-level': ['tracker/replica/log/level.ts'],
   lmdb: ['tracker/replica/log/lmdb.ts'],
   pino: ['cli/log.ts'],

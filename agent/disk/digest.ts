@@ -5,9 +5,9 @@ import { createHash, type Hash, hash } from 'node:crypto'
 import { type Contents, pieceBytes } from '../../wire/contents.ts'
 import { heightOf, LEAF_BYTES, merkleRoot, widthOf } from '../../wire/merkle.ts'
 import type { PieceRoots } from '../torrent/piece-roots.ts'
+import type { Company } from './hashing/company.ts'
 import type { Sums } from './hashing/job.ts'
-import { canSumAtOnce, leavesAtOnce, type Parts } from './hashing/lanes.ts'
-import type { Sha1Pairs } from './hashing/pairs.ts'
+import { lanesCount, leavesAtOnce, type Parts } from './hashing/lanes.ts'
 
 const SHA1_BYTES = 20
 
@@ -37,7 +37,7 @@ export type Judge = {
 }
 
 /** `roots`: of a torrent of version 2 alone; pieces whose root is not known yet wait for it. */
-export function judgeOf(contents: Contents, roots: PieceRoots | null, pairs: Sha1Pairs): Judge {
+export function judgeOf(contents: Contents, roots: PieceRoots | null, company: Company): Judge {
   const { pieceHashes } = contents
   const name = contents.infoHashV2 === null ? 'sha1' : 'sha256'
   const blockSum = (block: Uint8Array): Uint8Array => hash(name, block, 'buffer').subarray(0, SHA1_BYTES)
@@ -47,7 +47,7 @@ export function judgeOf(contents: Contents, roots: PieceRoots | null, pairs: Sha
     return {
       sums: 'sha1',
       blockSum,
-      digest: (piece) => sha1Digest(expected(piece), pairs),
+      digest: (piece) => sha1Digest(expected(piece), company),
       right: (piece, sum) => sum !== null && Buffer.compare(sum, expected(piece)) === 0,
     }
   }
@@ -72,14 +72,13 @@ type Expected = ReturnType<PieceRoots['of']>
 const hashed = (name: string, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
 
 /** `expected`: 20 bytes (BEP 3). */
-function sha1Digest(expected: Uint8Array, pairs: Sha1Pairs): Digest {
+function sha1Digest(expected: Uint8Array, company: Company): Digest {
   let hash: Hash | null = null
   return {
     update: (bytes) => void (hash ??= createHash('sha1')).update(bytes),
     right: () => hash?.digest().equals(expected) ?? false,
-    rightAtOnce: canSumAtOnce()
-      ? async (parts) => Buffer.compare(await pairs.sum(parts), expected) === 0
-      : null,
+    rightAtOnce:
+      lanesCount() > 1 ? async (parts) => Buffer.compare(await company.sum(parts), expected) === 0 : null,
   }
 }
 

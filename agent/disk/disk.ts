@@ -2,9 +2,10 @@
 // pieces each torrent may have in memory at once. Refuses: to know torrents; each has a `Store` (store.ts).
 
 import { Handles } from './handles.ts'
-import { Sha1Pairs } from './hashing/pairs.ts'
+import { Company } from './hashing/company.ts'
 import { HashPool } from './hashing/pool.ts'
 import { CHUNK_BYTES, Memory } from './memory.ts'
+import type { Preallocate } from './preallocate.ts'
 
 export type DiskOptions = {
   /** For blocks on their way in and for what peers are served from, all torrents together. */
@@ -12,6 +13,8 @@ export type DiskOptions = {
   readonly openFilesMost?: number
   /** Files that have become whole are read back in full, whoever has written them. */
   readonly recheckAll?: boolean
+  /** Gives a file all its room before it is written to; without it files are sparse. */
+  readonly preallocate?: Preallocate | null
 }
 
 const MEMORY_BYTES = 48 * 1024 * 1024
@@ -36,16 +39,18 @@ export class Disk {
   readonly slab: Memory
   readonly handles: Handles
   readonly hashing = new HashPool()
-  readonly pairs = new Sha1Pairs()
+  readonly company = new Company()
   readonly recheckAll: boolean
+  readonly preallocate: Preallocate | null
   /** There is room again after a `place` of -1. */
   onRoom: () => void = () => {}
   private readonly sharers = new Set<Sharer>()
   /** Of those, the ones that lack pieces. */
   private readonly loading = new Set<Sharer>()
 
-  constructor({ memoryBytes, openFilesMost, recheckAll }: DiskOptions = {}) {
+  constructor({ memoryBytes, openFilesMost, recheckAll, preallocate }: DiskOptions = {}) {
     this.recheckAll = recheckAll ?? false
+    this.preallocate = preallocate ?? null
     this.slab = new Memory(memoryBytes ?? MEMORY_BYTES, false)
     this.handles = new Handles(openFilesMost ?? OPEN_FILES_MOST)
     this.slab.onRoom = () => {
@@ -81,6 +86,7 @@ export class Disk {
 
   private tell(): void {
     const chunks = Math.floor((this.slab.chunksCount * ARRIVING_SHARE) / this.loading.size)
+    this.company.bytesMost = (chunks * CHUNK_BYTES) / 2
     for (const sharer of this.loading) {
       const needs = Math.min(LARGE_PIECE_CHUNKS, Math.ceil(sharer.pieceLengthBytes / CHUNK_BYTES))
       sharer.buffers(Math.max(PIECES_LEAST, Math.floor(chunks / needs)))

@@ -8,6 +8,7 @@ import { failure, fullPath, type Handles, type Place, type Root } from './handle
 import type { Part } from './hashing/job.ts'
 import type { Layout, Stretch } from './layout.ts'
 import { namesOf } from './names.ts'
+import type { Preallocate } from './preallocate.ts'
 import type { Mark, Resume } from './resume.ts'
 
 /** Below the folder of downloads: `.skep-parts/INFO-HASH`, as long as the torrent, and nearly all holes. */
@@ -27,12 +28,22 @@ export class Folder {
   private readonly handles: Handles
   /** Of each place that is written: the end of the write that began last. */
   private readonly last = new Map<number, Promise<void>>()
+  private readonly preallocate: Preallocate | null
+  /** Places that have their room. */
+  private readonly allocated = new Set<number>()
   private writes = 0
   /** Somebody moves files: writes wait until that is done, and that until none is under way. */
   private still: Promise<void> | null = null
   private onStill: () => void = () => {}
 
-  constructor(layout: Layout, handles: Handles, root: Root, saved: Pick<Resume, 'aside' | 'names'> | null) {
+  constructor(
+    layout: Layout,
+    handles: Handles,
+    root: Root,
+    saved: Pick<Resume, 'aside' | 'names'> | null,
+    preallocate: Preallocate | null = null,
+  ) {
+    this.preallocate = preallocate
     this.layout = layout
     this.handles = handles
     this.root = root
@@ -66,12 +77,20 @@ export class Folder {
     const before = this.last.get(place)
     const now = this.use(place, true, async (file) => {
       await before
+      if (this.preallocate !== null && !this.allocated.has(place)) await this.allocate(place, file)
       await write(file)
     })
     const over = now.catch(() => {})
     this.last.set(place, over)
     await now
     if (this.last.get(place) === over) this.last.delete(place)
+  }
+
+  /** The file of parts stays nearly all holes. */
+  private async allocate(place: number, file: FileHandle): Promise<void> {
+    const whole = this.layout.contents.files[place]
+    if (whole !== undefined) await this.preallocate?.(file, fullPath(this.places[place]!), whole.lengthBytes)
+    this.allocated.add(place)
   }
 
   /** Throws as the system does, and ENODATA where a file ends too soon. */
@@ -183,6 +202,7 @@ export class Folder {
 
   /** Opened anew when it is needed again. */
   forget(place: number): Promise<void> {
+    this.allocated.delete(place)
     return this.handles.forget(this.places[place]!)
   }
 

@@ -3,9 +3,11 @@
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { Disk } from './disk.ts'
+import { preallocator } from './preallocate.ts'
 import { ALL, BYTES, begin, CONTENTS, end, fetch, newHome, range, there } from './sim/lives.ts'
 import { filesOf } from './sim/torrent.ts'
 
@@ -39,4 +41,26 @@ test('a full disk pauses a download, which goes on by itself', async (t) => {
   const again = await begin(home)
   assert.deepEqual(there(again), range(0, ALL))
   await end(again)
+})
+
+test('a preallocated file waits until all of it fits, and then nobody takes its room', async (t) => {
+  const home = newHome()
+  if (!smallDisk(t, home.folder)) return t.skip('no right to mount a small disk')
+  const ballast = join(home.folder, 'ballast')
+  const { path, lengthBytes } = CONTENTS.files[0]!
+  const file = join(home.folder, 'torrent', ...path)
+  writeFileSync(ballast, Buffer.alloc(DISK_BYTES - lengthBytes / 2))
+  const opened = await begin(home, {}, new Disk({ preallocate: preallocator() }))
+  t.after(() => end(opened))
+  const first = fetch(opened, [3])
+  assert.match(String(await Promise.race([opened.heard.next('failed'), first])), /the disk is full/)
+  assert.equal(statSync(file).blocks, 0)
+  rmSync(ballast)
+  await first
+  assert.equal(statSync(file).blocks * 512, lengthBytes)
+  writeFileSync(ballast, Buffer.alloc(DISK_BYTES - lengthBytes))
+  await fetch(opened, [...range(0, 3), ...range(4, 10)])
+  rmSync(ballast)
+  await fetch(opened, range(10, ALL))
+  assert.ok(filesOf(home.folder, CONTENTS).equals(BYTES))
 })

@@ -61,7 +61,7 @@ export async function openStore(
   const bytes = stateFile === undefined || options.anew ? null : await readFile(stateFile).catch(() => null)
   const known = bytes === null ? null : readResume(contents, bytes)
   const brought = await broughtHere(contents, folder, disk, known, options, signal)
-  const judge = judgeOf(contents, options.roots ?? null, disk.pairs)
+  const judge = judgeOf(contents, options.roots ?? null, disk.company)
   const lies = await whereItLies(contents, folder, disk, on, brought, options, signal)
   const { saved, files, marks, trusted } = lies
   const hashed = new Uint8Array(bytesOfBits(contents.piecesCount))
@@ -131,7 +131,7 @@ async function whereItLies(
     if (root !== null) {
       const saved = await rename(layout, disk.handles, root, known, names)
       const started = { aside: new Set<number>(), names: names ?? new Map() }
-      const files = new Folder(layout, disk.handles, root, saved ?? started)
+      const files = new Folder(layout, disk.handles, root, saved ?? started, disk.preallocate)
       const marks = await looks(files)
       const trusted = trust(layout, saved, marks)
       if (!trusted.gone && waited) on.ready()

@@ -4,7 +4,7 @@
 import { createHash, type Hash, hash as sumOf } from 'node:crypto'
 import { readSync } from 'node:fs'
 import { merkleRoot, NODE_BYTES, widthOf } from '../../../wire/merkle.ts'
-import { canSumAtOnce, leavesAtOnce, sumsAtOnce } from './lanes.ts'
+import { lanesCount, leavesAtOnce, sumsOf } from './lanes.ts'
 
 export type HashJob = {
   /** What the run is made of, in order; `file` is an open file's number, null stands for zeros. */
@@ -32,13 +32,13 @@ export type Hashes = Uint8Array
 
 /** In one read; whole blocks. */
 const READ_BYTES = 1024 * 1024
-/** Pieces up to this are read whole, two of them, and hashed at once. */
-const PAIR_MOST_BYTES = 4 * 1024 * 1024
+/** Of pieces that are read whole and hashed at once. */
+const TOGETHER_MOST_BYTES = 8 * 1024 * 1024
 
 const buffer = Buffer.allocUnsafeSlow(READ_BYTES)
 const zeros = Buffer.alloc(READ_BYTES)
-/** Of two pieces; made for the first pair. */
-let pair: readonly Buffer[] = []
+/** Its pages cost nothing until they are needed. */
+const together = Buffer.allocUnsafeSlow(TOGETHER_MOST_BYTES)
 /**
  * The piece of nothing but zeros that was hashed last: of a file that has holes yet, most pieces are that.
  */
@@ -49,28 +49,30 @@ export function hashRun({ parts, pieceLengthBytes, sums }: HashJob): Hashes {
   const sumBytes = SUM_BYTES[sums]
   const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * sumBytes)
   const reader = new Reader(parts)
-  const inPairs = sums !== 'tree' && pieceLengthBytes <= PAIR_MOST_BYTES && canSumAtOnce()
+  const most = sums === 'tree' ? 1 : Math.min(lanesCount(), TOGETHER_MOST_BYTES / pieceLengthBytes)
   const into = (piece: number): Uint8Array => hashes.subarray(piece * sumBytes, (piece + 1) * sumBytes)
-  for (let i = 0; i * pieceLengthBytes < lengthBytes; i++) {
-    if (inPairs && (i + 2) * pieceLengthBytes <= lengthBytes)
-      hashTwo(reader, pieceLengthBytes, sums, [into(i), into(++i)])
-    else hashPiece(reader, Math.min(pieceLengthBytes, lengthBytes - i * pieceLengthBytes), sums, into(i))
+  for (let piece = 0; piece * pieceLengthBytes < lengthBytes; ) {
+    const leftBytes = lengthBytes - piece * pieceLengthBytes
+    const count = Math.floor(Math.min(most, leftBytes / pieceLengthBytes))
+    if (count > 1) {
+      const places = Array.from({ length: count }, () => into(piece++))
+      hashTogether(reader, pieceLengthBytes, sums, places)
+    } else hashPiece(reader, Math.min(pieceLengthBytes, leftBytes), sums, into(piece++))
   }
   return hashes
 }
 
-/** The next two pieces, as `hashPiece` does one. */
-function hashTwo(reader: Reader, lengthBytes: number, sums: Sums, into: readonly Uint8Array[]): void {
-  if (pair[0]?.length !== lengthBytes) pair = into.map(() => Buffer.allocUnsafeSlow(lengthBytes))
+/** The next pieces, as `hashPiece` does one. */
+function hashTogether(reader: Reader, lengthBytes: number, sums: Sums, into: readonly Uint8Array[]): void {
   const found: { readonly bytes: Buffer; readonly into: Uint8Array }[] = []
-  for (const [i, bytes] of pair.entries()) {
+  for (const i of into.keys()) {
+    const bytes = together.subarray(i * lengthBytes, (i + 1) * lengthBytes)
     if (!reader.fill(bytes)) continue
     if (sums === 'both') setRoot(leavesAtOnce(bytes.subarray(0, reader.filledBytes)), into[i]!)
     if (isEmpty(bytes)) into[i]!.set(hashOfZeros(lengthBytes))
     else found.push({ bytes, into: into[i]! })
   }
-  if (found.length === 0) return
-  const each = sumsAtOnce(
+  const each = sumsOf(
     'sha1',
     found.map(({ bytes }) => [bytes]),
   )

@@ -1,15 +1,20 @@
 // Several sums at once: each round of SHA-1 and SHA-256 waits for the one before, so that a processor with
-// instructions for them does two sums in little more than the time of one. Node's OpenSSL can do that, and
-// exports the functions, but no module of Node offers them. Refuses: to be needed; elsewhere, and where the
-// functions are other ones, `canSumAtOnce` says so, and who hashes does one after the other.
+// instructions for them does two sums in little more than the time of one; one without does eight in its
+// vector registers in the time of two or three. Node's OpenSSL can do both, and exports the functions, but no
+// module of Node offers them. Refuses: to be needed; elsewhere sums are made one after the other.
 
-import { hash } from 'node:crypto'
+import { createHash, hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
 import { LEAF_BYTES, leavesOf, NODE_BYTES } from '../../../wire/merkle.ts'
+import { openNative } from '../native.ts'
 
 /** Sums that grow at once. */
 const LANES_MOST = 8
+/** By the first flag that the processor has: how many sums are best made at once, and how few pay. */
+const WIDTHS = [
+  { flag: 'sha_ni', best: 2, least: 2 },
+  { flag: 'avx2', best: 8, least: 3 },
+] as const
 const BLOCK_BYTES = 64
 /** What is behind the last whole block, and the padding. */
 const END_BYTES = 2 * BLOCK_BYTES
@@ -25,6 +30,7 @@ export type Parts = readonly Uint8Array[]
 
 /** `sha1_multi_block` and `sha256_multi_block` of OpenSSL: lists of blocks, and the words of their sums. */
 type Lanes = {
+  readonly width: (typeof WIDTHS)[number]
   /** `SHA1_MB_CTX`, `SHA256_MB_CTX`: the first words of all eight sums, then the second ones. */
   readonly words: Uint32Array
   /** `HASH_DESC` of each lane: address and number of blocks. */
@@ -40,47 +46,52 @@ const LIST_WORDS = 4
 
 let lanes: Lanes | null | undefined
 
-/** Whether this machine has them, and they do what they did when this was written. */
-export function canSumAtOnce(): boolean {
+/** Sums that are best made at once; 1 where the functions are missing, or do something else by now. */
+export function lanesCount(): number {
   if (lanes === undefined) {
     lanes = openLanes()
-    const known = [1, 2, 3].map((byte) => [new Uint8Array(3 * BLOCK_BYTES + 5).fill(byte)])
+    const known = Array.from({ length: LANES_MOST }, (_, i) => [Buffer.alloc(3 * BLOCK_BYTES + 5, i)])
     const right = (name: Name): boolean =>
       sumsAtOnce(name, known).every(
         (sum, i) => Buffer.compare(sum, hash(name, known[i]![0]!, 'buffer')) === 0,
       )
     if (lanes !== null && !(right('sha1') && right('sha256'))) lanes = null
   }
-  return lanes !== null
+  return lanes?.width.best ?? 1
 }
 
 function openLanes(): Lanes | null {
   const { arch, platform, versions } = process
   if (platform !== 'linux' || arch !== 'x64' || !/^3\./.test(versions.openssl)) return null
   try {
-    if (!readFileSync('/proc/cpuinfo', 'utf8').includes(' sha_ni')) return null
-    const koffi = createRequire(import.meta.url)('koffi')
-    const own = koffi.load(null)
-    // Below 2^53 on every such machine.
-    const addressOf = (bytes: ArrayBufferView): number => Number(koffi.address(bytes))
+    const processor = readFileSync('/proc/cpuinfo', 'utf8')
+    const width = WIDTHS.find(({ flag }) => processor.includes(` ${flag}`))
+    const native = openNative()
+    if (width === undefined || native === null) return null
+    const { addressOf } = native
     // Whatever OpenSSL reads or writes by its address has a place of its own that this object keeps: what is
     // made for one call may be collected before it, since nobody but the address knows of it.
     const room = (): ArrayBuffer => new ArrayBuffer(4096)
     const [words, lists, ends] = [new Uint32Array(room()), new Uint32Array(room()), new Uint8Array(room())]
     const [wordsAt, listsAt] = [addressOf(words), addressOf(lists)]
     const run = (name: Name): ((fours: number) => void) => {
-      const call = own.func(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
+      const call = native.func(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
       return (fours) => void call(wordsAt, listsAt, fours)
     }
     const both = { sha1: run('sha1'), sha256: run('sha256') }
-    return { words, lists, ends, endsAt: addressOf(ends), addressOf, run: both }
+    return { width, words, lists, ends, endsAt: addressOf(ends), addressOf, run: both }
   } catch {
     return null
   }
 }
 
-/** Of one to eight runs of as many bytes each, where `canSumAtOnce`. */
-export function sumsAtOnce(name: Name, runs: readonly Parts[]): Uint8Array[] {
+/** Of up to eight runs of as many bytes each, in the cheapest way. */
+export function sumsOf(name: Name, runs: readonly Parts[]): Uint8Array[] {
+  if (lanesCount() > 1 && runs.length >= lanes!.width.least) return sumsAtOnce(name, runs)
+  return runs.map((parts) => parts.reduce((sum, part) => sum.update(part), createHash(name)).digest())
+}
+
+function sumsAtOnce(name: Name, runs: readonly Parts[]): Uint8Array[] {
   const { words, lists, ends, endsAt } = lanes!
   const run = (): void => lanes!.run[name](runs.length > LANES_MOST / 2 ? 2 : 1)
   for (const [i, word] of FIRST[name].entries()) words.fill(word, i * LANES_MOST, (i + 1) * LANES_MOST)
@@ -105,14 +116,14 @@ export function sumsAtOnce(name: Name, runs: readonly Parts[]): Uint8Array[] {
 
 /** As `leavesOf` (BEP 52) has them. */
 export function leavesAtOnce(bytes: Uint8Array): Uint8Array {
-  if (!canSumAtOnce()) return leavesOf(bytes, sumOf)
+  if (lanesCount() === 1) return leavesOf(bytes, sumOf)
   const leaves = new Uint8Array(Math.ceil(bytes.length / LEAF_BYTES) * NODE_BYTES)
   const whole = Math.floor(bytes.length / LEAF_BYTES)
   for (let leaf = 0; leaf < whole; ) {
     const runs: Parts[] = []
     for (let i = leaf; i < whole && runs.length < LANES_MOST; i++)
       runs.push([bytes.subarray(i * LEAF_BYTES, (i + 1) * LEAF_BYTES)])
-    for (const sum of sumsAtOnce('sha256', runs)) leaves.set(sum, leaf++ * NODE_BYTES)
+    for (const sum of sumsOf('sha256', runs)) leaves.set(sum, leaf++ * NODE_BYTES)
   }
   const rest = bytes.subarray(whole * LEAF_BYTES)
   if (rest.length > 0) leaves.set(sumOf('sha256', rest), whole * NODE_BYTES)

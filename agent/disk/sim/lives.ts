@@ -29,8 +29,11 @@ export type Opened = {
 }
 
 /** As a process does that begins: with a disk of its own. `hashed`: pieces. */
-export async function begin({ folder, stateFile }: Home, options: StoreOptions = {}): Promise<Opened> {
-  const disk = new Disk()
+export async function begin(
+  { folder, stateFile }: Home,
+  options: StoreOptions = {},
+  disk = new Disk(),
+): Promise<Opened> {
   const heard = ears()
   let hashed = 0
   const progress = (): unknown => hashed++

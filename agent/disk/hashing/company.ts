@@ -1,0 +1,49 @@
+// SHA-1 of several pieces at once (lanes.ts says why): one that is complete waits a moment for others of its
+// length. Refuses: to keep pieces once no more come, or so many that their torrent has no room to go on.
+
+import { lanesCount, lengthOf, type Parts, sumsOf } from './lanes.ts'
+
+/** How long pieces wait for another one: longer than the next one takes where it matters. */
+const COMPANY_MS = 10
+
+type Group = {
+  readonly pieces: Parts[]
+  readonly answers: ((sum: Uint8Array) => void)[]
+  /** Another one has come since the last look. */
+  grown: boolean
+}
+
+export class Company {
+  /** Of pieces that are hashed together, though two always may be. */
+  bytesMost = Number.POSITIVE_INFINITY
+  /** By the length of their pieces. */
+  private readonly groups = new Map<number, Group>()
+  private timer: NodeJS.Timeout | null = null
+
+  /** `parts` stay as they are until the answer. */
+  sum(parts: Parts): Promise<Uint8Array> {
+    return new Promise((answer) => {
+      const lengthBytes = lengthOf(parts)
+      const group = this.groups.get(lengthBytes) ?? { pieces: [], answers: [], grown: false }
+      this.groups.set(lengthBytes, group)
+      group.grown = this.timer !== null
+      group.answers.push(answer)
+      const fit = Math.max(2, Math.floor(this.bytesMost / lengthBytes))
+      if (group.pieces.push(parts) >= Math.min(lanesCount(), fit)) this.hash(lengthBytes, group)
+      else this.timer ??= setTimeout(this.look, COMPANY_MS)
+    })
+  }
+
+  /** One timer for many pieces: a group that has grown since it was set waits for the next. */
+  private readonly look = (): void => {
+    for (const [lengthBytes, group] of this.groups)
+      if (group.grown) group.grown = false
+      else this.hash(lengthBytes, group)
+    this.timer = this.groups.size === 0 ? null : setTimeout(this.look, COMPANY_MS)
+  }
+
+  private hash(lengthBytes: number, { pieces, answers }: Group): void {
+    this.groups.delete(lengthBytes)
+    for (const [i, sum] of sumsOf('sha1', pieces).entries()) answers[i]!(sum)
+  }
+}
