@@ -32,6 +32,8 @@ export const startAt = (place: Place): Tracker =>
     httpPort: place.httpPort,
     hosts: [SOURCE],
     more: [
+      // What a flood is answered need not be stored.
+      ...['--flood-threshold', '0'],
       ...[
         '--allow-private',
         'on',

@@ -134,3 +134,20 @@ test('one address has a share of a swarm at most; 500 people behind one have the
   assert.ok(Math.abs(fates.thief!.asked - fates.thief!.refused - 4096) < 50)
   assert.deepEqual([fates.nat!.refused, fates.lab!.refused, fates.honest!.refused], [0, 0, 0])
 })
+
+test('a flood that has just begun does not get all that each of its addresses has free', () => {
+  const { play } = crowd(1)
+  play(10, { honest })
+  const fates = play(1, { honest, flood })
+  const each = (fates.flood!.asked - fates.flood!.refused) / flood.length
+  assert.ok(each < 6, `${each} of each address get through`)
+  assert.equal(fates.honest!.refused, 0)
+})
+
+test('a flood of little more than there is room for is held whole', () => {
+  const { play } = crowd(1)
+  const slight = flood.map((asker) => ({ ...asker, rate: 12 }))
+  play(10, { honest, slight })
+  const { asked, refused } = play(10, { honest, slight }).slight!
+  assert.ok(refused / asked > 0.9, `${refused} of ${asked} are held`)
+})

@@ -1,8 +1,8 @@
 // Who is served last when there is not enough for all: the addresses, networks and torrents that asked for
 // most lately. While there is enough nobody is refused anything; when more is asked for than can be had,
-// the allowance is the highest with which the rest fits: what is asked for is counted by the level of who
-// asks. So whoever asks little never notices, however many ask too much, and a flood is out as long as it
-// lasts. Refuses: to know what is asked for, clocks, chance.
+// the allowance is half the highest with which the rest fits: what is asked for is counted by the level of
+// who asks. So whoever asks little never notices, however many ask too much, and a flood is out as long as
+// it lasts. Refuses: to know what is asked for, clocks, chance.
 
 import { addressClass4, addressClass6, PUBLIC } from '../swarm/address.ts'
 import { EPOCH_MS, Levels } from './levels.ts'
@@ -16,6 +16,12 @@ const IDLE_MS = 1000
 /** Nobody is held to less than this, and to nothing at `FREE`. */
 const LEAST = 16
 const FREE = 2 ** 30
+/**
+ * Where even what everybody has free does not fit, as when a flood begins, an address has so much of it
+ * within about this time, milliseconds.
+ */
+const BURST = 3
+const BURST_MS = 200
 /** By how much what can be had is believed to rise with each look at which it was enough: twice in 1.4 s. */
 const RISE = 1.01
 /** What is left of what was asked for with each look: a flood is noticed with the first one. */
@@ -53,7 +59,11 @@ export const budgetOf = (perSecond: number, seed: number): Budget | null =>
 export class Budget {
   /** Level up to which an address is served; FREE: nobody is held to anything. */
   private allowance = FREE
+  /** Those below LEAST alone ask for more than can be had. */
+  private crowded = false
   private readonly addresses: Levels
+  /** What each address has asked for just now. */
+  private readonly bursts: Levels
   private readonly networks: Levels
   /** Changes of each address in the life of a peer: at least as many as it has peers. */
   private readonly owners: Levels
@@ -82,6 +92,7 @@ export class Budget {
     this.unit = unit
     this.seed = seed
     this.addresses = new Levels(ADDRESSES, seed)
+    this.bursts = new Levels(NETWORKS, seed, BURST_MS)
     this.networks = new Levels(NETWORKS, seed)
     this.owners = new Levels(ADDRESSES, seed, PEER_LIFE_MS)
     this.inSwarms = new Levels(ADDRESSES, seed, PEER_LIFE_MS)
@@ -105,6 +116,7 @@ export class Budget {
     if (passed < LOOK_MS) return false
     this.lookedMs = nowMs
     this.addresses.at(nowMs)
+    this.bursts.at(nowMs)
     this.networks.at(nowMs)
     this.owners.at(nowMs)
     this.inSwarms.at(nowMs)
@@ -118,7 +130,10 @@ export class Budget {
     this.granted = 0
     this.age(nowMs)
     this.looks += looks
-    this.allowance = Math.max(this.fitting(this.room * this.looks), LEAST * this.unit)
+    const fitting = this.fitting(this.room * this.looks)
+    this.crowded = fitting < LEAST * this.unit
+    // The addresses of a flood are spread around their level: half of it is below all of them.
+    this.allowance = fitting === FREE ? FREE : Math.max(fitting >> 1, LEAST * this.unit)
     this.looks *= FADE
     for (let step = 0; step < STEPS; step++) this.lately[step]! *= FADE
     return true
@@ -173,7 +188,8 @@ export class Budget {
     }
     const level = Math.max(address, network >> NETWORK_SHIFT, swarm >> TORRENT_SHIFT)
     this.lately[stepOf(level)]! += cost
-    if (level > this.allowance) {
+    const bursts = this.bursts.charge(who, cost) > BURST * this.unit
+    if (level > this.allowance || (bursts && this.crowded)) {
       this.refused++
       return false
     }

@@ -225,7 +225,7 @@ export const OPTIONS: Options<ConfigKey> = {
     flag: 'flood-threshold',
     group: 'access',
     type: count('changes a second', 0, 10_000_000),
-    default: 40_000,
+    default: 20_000,
     sentence:
       'New peers, completions and leaves a second that this replica takes from anybody. When more come, those of the addresses, networks and torrents with the most are answered, but not stored; 0: never.',
   },
