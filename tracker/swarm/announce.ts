@@ -6,37 +6,18 @@
 import { allowed, onAllowList } from './access.ts'
 import { Accounts } from './accounts.ts'
 import { addressClass4, addressClass6, PUBLIC } from './address.ts'
-import {
-  bearsEvent,
-  IPV6,
-  KIND_MASK,
-  LEAVE,
-  SEEDER,
-  TICKETED,
-  WORD_DETAILS,
-  WORD_HASH,
-  WORD_TAG,
-} from './change.ts'
+import * as change from './change.ts'
 import { type Family, sizeOf } from './family.ts'
-import {
-  BUCKET_MS,
-  C_ACCESS,
-  C_BUCKET,
-  C_INDEX_LEVEL,
-  C_SETTINGS,
-  HAS_PRIVATE,
-  RECORD,
-  T_COMPLETED,
-  T_FLAGS,
-  T_LEECHERS,
-  T_SEEDERS,
-  T_SEQUENCE,
-} from './layout.ts'
+import * as layout from './layout.ts'
 import { OPEN, publicationKind, UNPUBLISHED } from './publications.ts'
 import { lock, type Store } from './store.ts'
-import { checkOf } from './table.ts'
+import { touchOf } from './table.ts'
 import { tagOf } from './twins.ts'
 import { Windows } from './window.ts'
+
+const { bearsEvent, IPV6, KIND_MASK, LEAVE, SEEDER, TICKETED, WORD_DETAILS, WORD_HASH, WORD_TAG } = change
+const { BUCKET_MS, C_ACCESS, C_BUCKET, C_INDEX_LEVEL, C_SETTINGS, HAS_PRIVATE } = layout
+const { RECORD, T_COMPLETED, T_FLAGS, T_LEECHERS, T_SEEDERS, T_SEQUENCE } = layout
 
 /** What an announce asks for. */
 export const NONE = 0
@@ -76,11 +57,11 @@ export class Announcer {
   warmed = 0
   /** Looks that met a half-written swarm. */
   retries = 0
-  protected readonly store: Store
-  private readonly accounts: Accounts
-  protected readonly torrents: Int32Array
-  protected readonly windows: Windows
-  protected readonly control: Int32Array
+  declare protected readonly store: Store
+  declare private readonly accounts: Accounts
+  declare protected readonly torrents: Int32Array
+  declare protected readonly windows: Windows
+  declare protected readonly control: Int32Array
 
   /** `seed`: of the random windows, any number. */
   constructor(store: Store, seed: number) {
@@ -352,7 +333,7 @@ export class Announcer {
       // In the last quarter of its life a peer is stored again rather than touched: a touch may be lost.
       if (age * BUCKET_MS > this.control[C_SETTINGS + 1]! * 1500) return CHANGE
       what = REFRESH
-      this.touch = this.me | (v6 ? 1 << 25 : 0) | (checkOf(family, this.me) << 26)
+      this.touch = touchOf(family, this.me)
     }
     this.fill(k, words, at, want, families, out, o)
     return what

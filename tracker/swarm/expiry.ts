@@ -2,9 +2,10 @@
 // member at the same entry. Refuses: clocks, and more than its share at once; the next entry goes on.
 
 import { allowed } from './access.ts'
-import { type Family, sizeOf } from './family.ts'
+import { type Family, formOf, sizeOf } from './family.ts'
 import { endSilentHomes, sweptRound } from './homes.ts'
-import { BUCKET_MS, C_BUCKET, C_SETTINGS, C_SWEEP, C_TORRENT_TOP, RECORD, T_STATE } from './layout.ts'
+import { BUCKET_MS, C_BUCKET, C_SETTINGS, C_SWEEP, C_TORRENT_TOP, PAGE, RECORD, T_STATE } from './layout.ts'
+import { WHOLE } from './pages.ts'
 import type { Store } from './store.ts'
 import type { Table } from './table.ts'
 import { hasWeb, isHomeless, removeWeb, webSetAt } from './web-peers.ts'
@@ -69,7 +70,7 @@ function sweepTorrent(table: Table, k: number, all: number, lonely: number): num
     const set = v6 ? s.extensions : s.torrents
     const seeder = (i & 1) === 1
     const at = table.setAt(v6 ? e : k, v6, seeder)
-    if (sizeOf(set[at + 1]!) === 0) continue
+    if (!denied && oldestIn(family, set, at, now) <= life) continue
     gone += removeAll(table, k, family, set, at, isSilent, (unit) => table.removePeer(k, v6, seeder, unit))
   }
   if (e >= 0 && hasWeb(s, e))
@@ -89,6 +90,25 @@ function sweepTorrent(table: Table, k: number, all: number, lonely: number): num
   if (gone > 0) s.count('expired', gone)
   if (table.isEmpty(k)) table.dropIfUnused(k)
   return gone
+}
+
+/** Buckets since the most silent peer of a set was heard. Every peer is looked at here, few any further. */
+function oldestIn(family: Family, set: Int32Array, at: number, now: number): number {
+  if (formOf(set[at + 1]!) <= WHOLE) return oldestOf(family, set[at]!, sizeOf(set[at + 1]!), now)
+  let oldest = 0
+  family.eachLeaf(set, at, (page) => {
+    oldest = Math.max(oldest, oldestOf(family, page * PAGE, family.pages.count(page), now))
+  })
+  return oldest
+}
+
+function oldestOf({ units, stride, keyLength }: Family, first: number, count: number, now: number): number {
+  let oldest = 0
+  for (let q = first * stride + keyLength, end = q + count * stride; q < end; q += stride) {
+    const age = (now - units[q]!) & 0xffff
+    if (age > oldest) oldest = age
+  }
+  return oldest
 }
 
 /** Takes those of a set out that `isGone` names; returns how many. */

@@ -10,8 +10,10 @@ import { DETAIL_WORDS } from './change.ts'
 import type { CopyOnWrite } from './cow.ts'
 import type { Directory } from './directory.ts'
 import type { Hashing } from './hashing.ts'
-import { C_FAMILIES, DETAIL_BYTES, F_UNITS, FAMILY_WORDS, PAGE } from './layout.ts'
+import * as layout from './layout.ts'
 import { CAP_OF, type Pages, WHOLE } from './pages.ts'
+
+const { C_FAMILIES, DETAIL_BYTES, F_UNITS, FAMILY_WORDS, PAGE } = layout
 
 const SIZE_MASK = (1 << 26) - 1
 const MAX_DEPTH = 24
@@ -23,24 +25,26 @@ export const formOf = (word: number): number => word >>> 26
 
 export class Family {
   /** Half-words a unit, and of its key (address and port, or the whole tag unit). */
-  readonly stride: number
-  readonly keyLength: number
+  declare readonly stride: number
+  declare readonly keyLength: number
   /** Leading half-words of the key that are hashed: all of it, or only the tag. */
-  readonly hashLength: number
-  readonly units: Uint16Array<SharedArrayBuffer>
+  declare readonly hashLength: number
+  declare readonly units: Uint16Array<SharedArrayBuffer>
   /** The same bytes as 32-bit words. */
-  readonly words: Int32Array<SharedArrayBuffer>
-  readonly details: Int32Array<SharedArrayBuffer>
-  readonly pages: Pages
-  readonly directory: Directory
+  declare readonly words: Int32Array<SharedArrayBuffer>
+  declare readonly details: Int32Array<SharedArrayBuffer>
+  declare readonly pages: Pages
+  /** The bits that numbers of units may have above their 25th. */
+  declare readonly highUnits: number
+  declare readonly directory: Directory
   /** The key that `find` and `insert` are about. */
   readonly key = new Uint16Array(16)
-  private readonly hashing: Hashing
-  private readonly control: Int32Array<SharedArrayBuffer>
-  private readonly used: number
-  private readonly cow: CopyOnWrite
-  private readonly unitBuffer: number
-  private readonly detailBuffer: number
+  declare private readonly hashing: Hashing
+  declare private readonly control: Int32Array<SharedArrayBuffer>
+  declare private readonly used: number
+  declare private readonly cow: CopyOnWrite
+  declare private readonly unitBuffer: number
+  declare private readonly detailBuffer: number
 
   constructor(options: {
     stride: number
@@ -64,6 +68,7 @@ export class Family {
     this.words = new Int32Array(options.units)
     this.details = new Int32Array(options.details ?? new SharedArrayBuffer(0))
     this.pages = options.pages
+    this.highUnits = (1 << (32 - Math.clz32((options.pages.limit * PAGE - 1) >>> 25))) - 1
     this.directory = options.directory
     this.control = options.control
     this.hashing = options.hashing
@@ -97,14 +102,14 @@ export class Family {
     const form = formOf(word)
     if (form === 0) return -1
     if (form <= WHOLE) return this.scan(root, Math.min(sizeOf(word), PAGE))
-    const page = this.directory.words[root + this.slot(this.hashKey(), form - 32)]!
+    const page = this.leafOf(set, at, this.hashKey())
     return this.scan(page * PAGE, Math.min(this.pages.count(page), PAGE))
   }
 
   /** A unit begins with a word of its key. */
   private scan(first: number, count: number): number {
     const { words, units, key, keyLength } = this
-    const stride = this.stride / 2
+    const stride = this.stride >> 1
     const head = key[0]! | (key[1]! << 16)
     for (let i = 0, q = first * stride; i < count; i++, q += stride) {
       if (words[q] !== head) continue
@@ -150,6 +155,7 @@ export class Family {
     let word = set[at + 1]!
     let form = formOf(word)
     const size = sizeOf(word)
+    if (size === SIZE_MASK) return -1
     let unit: number
     if (form <= WHOLE) {
       if (size === CAP_OF[form]! && !this.growBlock(set, at)) return -1
@@ -263,23 +269,17 @@ export class Family {
       })
   }
 
-  /** Every unit that may have the hash of `key`: its leaf, or the whole block. */
-  eachAlike(set: Int32Array, at: number, visit: (unit: number) => void): void {
-    const form = formOf(set[at + 1]!)
-    if (form <= WHOLE) {
-      this.each(set, at, visit)
-      return
-    }
-    const page = this.directory.words[set[at]! + this.slot(this.hashKey(), form - 32)]!
-    for (let i = 0, n = this.pages.count(page); i < n; i++) visit(page * PAGE + i)
+  /** Of a set with a directory: the page where units of this hash lie. */
+  leafOf(set: Int32Array, at: number, hash: number): number {
+    return this.directory.words[set[at]! + this.slot(hash, formOf(set[at + 1]!) - 32)]!
   }
 
   eachLeaf(set: Int32Array, at: number, visit: (page: number) => void): void {
     const root = set[at]!
     const depth = formOf(set[at + 1]!) - 32
-    for (let slot = 0; slot < 2 ** depth; ) {
+    for (let slot = 0; slot < 1 << depth; ) {
       const page = this.directory.words[root + slot]!
-      const span = 2 ** (depth - this.pages.depth(page))
+      const span = 1 << Math.max(0, depth - this.pages.depth(page))
       visit(page)
       slot += span
     }
@@ -295,8 +295,8 @@ export class Family {
   private move(from: number, to: number, count: number): void {
     if (from === to || count === 0) return
     this.guard(to, count)
-    this.units.copyWithin(to * this.stride, from * this.stride, (from + count) * this.stride)
-    if (this.details.length > 0) this.details.copyWithin(to * 12, from * 12, (from + count) * 12)
+    copyUnits(this.words, this.stride >> 1, from, to, count)
+    if (this.details.length > 0) copyUnits(this.details, DETAIL_WORDS, from, to, count)
   }
 
   private growBlock(set: Int32Array, at: number): boolean {
@@ -448,4 +448,11 @@ export class Family {
     set[at] = unit
     set[at + 1] = size | (kind << 26)
   }
+}
+
+/** Runs that do not overlap. In shared memory `copyWithin` leaves compiled code, which costs more than this. */
+function copyUnits(words: Int32Array, unitWords: number, from: number, to: number, count: number): void {
+  const distance = (to - from) * unitWords
+  for (let q = from * unitWords, end = (from + count) * unitWords; q < end; q++)
+    words[q + distance] = words[q]!
 }

@@ -17,7 +17,7 @@ export const mixInto = (h: number, word: number): number => {
 }
 
 export class Hashing {
-  private readonly control: Int32Array
+  declare private readonly control: Int32Array
   /** As of which level the secret was read; -1: never. */
   private level = -1
   private keyed = false
@@ -28,6 +28,12 @@ export class Hashing {
   private k3 = 0
   /** A key whose words lie elsewhere otherwise. */
   private readonly scratch = new Int32Array(8)
+  /** The last IPv4 peer and the last tag with their hashes: one join asks for each several times. */
+  private address = 0
+  private port = -1
+  private ofPeer = 0
+  private tag = 0
+  private ofTag = 0
 
   constructor(control: Int32Array) {
     this.control = control
@@ -40,6 +46,8 @@ export class Hashing {
     this.keyed = this.level >= KEYED_FROM
     this.seed = c[C_BIRTH + 5]!
     this.readKey()
+    this.port = -1
+    this.tag = 0
   }
 
   /** Replica thread: the tables are being laid anew, and everybody else still uses the old hash. */
@@ -70,15 +78,27 @@ export class Hashing {
       const h = mixInto(mixInto(this.seed, address), port)
       return (h ^ (h >>> 16)) >>> 0
     }
-    this.scratch[0] = address
-    this.scratch[1] = port
-    return this.mix(this.scratch, 0, 2) >>> 0
+    if (address !== this.address || port !== this.port) {
+      this.scratch[0] = this.address = address
+      this.scratch[1] = this.port = port
+      this.ofPeer = this.mix(this.scratch, 0, 2)
+    }
+    return this.ofPeer >>> 0
   }
 
   /** The same of any key: its first `length` half-words, at units[at]. */
   halves(units: Uint16Array, at: number, length: number): number {
+    const head = units[at]! | (units[at + 1]! << 16)
+    if (length === 3) return this.peer4(head, units[at + 2]!)
     if (this.level !== this.control[C_LEVEL]) this.refresh()
     const { scratch: words } = this
+    if (length === 2 && head !== 0 && this.keyed) {
+      if (head !== this.tag) {
+        words[0] = this.tag = head
+        this.ofTag = this.mix(words, 0, 1)
+      }
+      return this.ofTag >>> 0
+    }
     const n = (length + 1) >> 1
     for (let i = 0; i < n; i++) {
       const high = 2 * i + 1 < length ? units[at + 2 * i + 1]! : 0

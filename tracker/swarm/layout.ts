@@ -174,7 +174,8 @@ export type Limits = {
   readonly details: boolean
 }
 
-export const MAX_UNITS = 1 << 25
+/** Of a family; up to version 0.4.0 clusters were born with 2^25 at most. */
+const MAX_UNITS = 1 << 27
 
 export type StoreBuffers = {
   readonly limits: Limits

@@ -6,7 +6,9 @@
 // 1-2 bit mask of free block slots; 3 next, 4 previous page + 1 in the list of partly used (or free) pages.
 
 import type { CopyOnWrite } from './cow.ts'
-import { C_FAMILIES, F_FREE, F_PARTIAL, F_TOP, FAMILY_WORDS, PAGE, PAGE_WORDS } from './layout.ts'
+import * as layout from './layout.ts'
+
+const { C_FAMILIES, F_FREE, F_PARTIAL, F_TOP, FAMILY_WORDS, PAGE, PAGE_WORDS } = layout
 
 /** Units a block of kind k + 1 holds. */
 export const CAPS = [1, 2, 3, 4, 6, 8, 10, 12, 16, 21, 32, 64] as const
@@ -17,12 +19,12 @@ export const CAP_OF = Uint8Array.from([0, ...CAPS])
 const SLOTS_OF = Uint8Array.from([0, ...CAPS.map((c) => Math.floor(PAGE / c))])
 
 export class Pages {
-  readonly words: Int32Array<SharedArrayBuffer>
-  private readonly control: Int32Array<SharedArrayBuffer>
-  private readonly base: number
-  private readonly limit: number
-  private readonly cow: CopyOnWrite
-  private readonly buffer: number
+  declare readonly words: Int32Array<SharedArrayBuffer>
+  declare private readonly control: Int32Array<SharedArrayBuffer>
+  declare private readonly base: number
+  declare readonly limit: number
+  declare private readonly cow: CopyOnWrite
+  declare private readonly buffer: number
 
   /** `buffer`: number of the page words' buffer for copy on write. */
   constructor(

@@ -6,7 +6,12 @@ import { CopyOnWrite } from './cow.ts'
 import { Directory } from './directory.ts'
 import { Family } from './family.ts'
 import { Hashing } from './hashing.ts'
-import {
+import type { Counter, StoreBuffers } from './layout.ts'
+import * as layout from './layout.ts'
+import { Pages } from './pages.ts'
+import { readSettings, type Settings } from './settings.ts'
+
+const {
   ACCOUNT_WORDS,
   C_ACCESS,
   C_ACCOUNTS,
@@ -23,7 +28,6 @@ import {
   C_TORRENTS,
   C_WEB_PEERS,
   COUNTERS,
-  type Counter,
   CREDENTIAL_WORDS,
   counterWord,
   E_FREE,
@@ -35,15 +39,12 @@ import {
   E_WEB_SEEDERS,
   PAGE,
   RECORD,
-  type StoreBuffers,
   T_COMPLETED,
   T_EXTENSION,
   T_LEECHERS,
   T_SEEDERS,
   T_SEQUENCE,
-} from './layout.ts'
-import { Pages } from './pages.ts'
-import { readSettings, type Settings } from './settings.ts'
+} = layout
 
 /** Order of the buffers for snapshots and copy on write; only ever added to at the end. */
 export const BUFFER_NAMES = [
@@ -82,20 +83,20 @@ const COUNTER_WORDS = Object.fromEntries(COUNTERS.map((name, i) => [name, counte
 const MAX_PROBES = 1 << 16
 
 export class Store {
-  readonly buffers: StoreBuffers
-  readonly control: Int32Array<SharedArrayBuffer>
-  readonly times: Float64Array<SharedArrayBuffer>
-  readonly index: Int32Array<SharedArrayBuffer>
-  readonly torrents: Int32Array<SharedArrayBuffer>
-  readonly extensions: Int32Array<SharedArrayBuffer>
-  readonly access: Int32Array<SharedArrayBuffer>
-  readonly publications: Int32Array<SharedArrayBuffer>
-  readonly credentials: Int32Array<SharedArrayBuffer>
-  readonly cow: CopyOnWrite
-  readonly hashing: Hashing
-  readonly peers4: Family
-  readonly peers6: Family
-  readonly tags: Family
+  declare readonly buffers: StoreBuffers
+  declare readonly control: Int32Array<SharedArrayBuffer>
+  declare readonly times: Float64Array<SharedArrayBuffer>
+  declare readonly index: Int32Array<SharedArrayBuffer>
+  declare readonly torrents: Int32Array<SharedArrayBuffer>
+  declare readonly extensions: Int32Array<SharedArrayBuffer>
+  declare readonly access: Int32Array<SharedArrayBuffer>
+  declare readonly publications: Int32Array<SharedArrayBuffer>
+  declare readonly credentials: Int32Array<SharedArrayBuffer>
+  declare readonly cow: CopyOnWrite
+  declare readonly hashing: Hashing
+  declare readonly peers4: Family
+  declare readonly peers6: Family
+  declare readonly tags: Family
   /** After `torrent`: the swarm's sequence as it was before its info_hash was compared. */
   sequence = 0
 

@@ -7,11 +7,19 @@ import { allowed } from './access.ts'
 import { Accounting } from './accounting.ts'
 import { tagIn } from './accounts.ts'
 import { addressClass4, addressClass6, PUBLIC } from './address.ts'
-import { COMPLETED, DETAIL_WORDS, DETAILS, IPV6, SEEDER, WEB } from './change.ts'
+import * as change from './change.ts'
 import { TICKETS_OFF, ticketMode } from './credentials.ts'
 import { type Family, sizeOf } from './family.ts'
 import { homeOf, openHome } from './homes.ts'
-import {
+import * as layout from './layout.ts'
+import { freePublication, isByToken, mayPublish, writePublication } from './publications.ts'
+import { bufferNumber, lock, type Store } from './store.ts'
+import { insertIndex, removeIndex } from './torrent-index.ts'
+import { type Found, findTagged, forgetTag, rememberTag, tagOf } from './twins.ts'
+import { clearWeb, hasWeb, leavesFor, putWeb, removeWeb } from './web-peers.ts'
+
+const { COMPLETED, DETAIL_WORDS, DETAILS, IPV6, SEEDER, WEB } = change
+const {
   BUCKET_MS,
   C_BUCKET,
   C_EXTENSION_FREE,
@@ -23,7 +31,6 @@ import {
   E_SEEDERS,
   E_TAGS,
   HAS_PRIVATE,
-  MAX_UNITS,
   RECORD,
   T_COMPLETED,
   T_EMPTY_SINCE,
@@ -34,12 +41,7 @@ import {
   T_SEEDERS,
   T_SEQUENCE,
   T_STATE,
-} from './layout.ts'
-import { freePublication, isByToken, mayPublish, writePublication } from './publications.ts'
-import { bufferNumber, lock, type Store } from './store.ts'
-import { insertIndex, removeIndex } from './torrent-index.ts'
-import { type Found, findTagged, forgetTag, rememberTag, tagOf } from './twins.ts'
-import { clearWeb, hasWeb, leavesFor, putWeb, removeWeb } from './web-peers.ts'
+} = layout
 
 /** An empty torrent that is published or has completed downloads is remembered this long, milliseconds. */
 const EMPTY_KEPT_MS = 86_400_000
@@ -50,14 +52,16 @@ const EMPTY_KEPT_MS = 86_400_000
  */
 const MOVES_BY_ADDRESS = 2
 
+const TOUCH_IPV6 = 1 << 25
+
 const T_BUFFER = bufferNumber('torrents')
 
 export class Table {
-  readonly store: Store
+  declare readonly store: Store
   /** Whose batch is being applied: where its browsers are. */
   member = 0
   incarnation = 0
-  readonly accounting: Accounting
+  declare readonly accounting: Accounting
 
   constructor(store: Store) {
     this.store = store
@@ -293,13 +297,13 @@ export class Table {
   }
 
   /**
-   * "Still here": a touch word is unit (bits 0-24), family (bit 25), check of the address (bits 26-31). A
-   * stale one is dropped; the peer's next announce repairs that, since a peer lives for at least two.
+   * "Still here": a word of `touchOf`. A stale one is dropped; the peer's next announce repairs that, since a
+   * peer lives for at least two.
    */
   touch(word: number): void {
-    const family = (word & (1 << 25)) !== 0 ? this.store.peers6 : this.store.peers4
-    const unit = word & (MAX_UNITS - 1)
-    if (unit >= family.pages.top * 64 || checkOf(family, unit) !== word >>> 26) {
+    const family = (word & TOUCH_IPV6) !== 0 ? this.store.peers6 : this.store.peers4
+    const unit = (word & (TOUCH_IPV6 - 1)) | (((word >>> 26) & family.highUnits) << 25)
+    if (unit >= family.pages.top * 64 || touchOf(family, unit) !== word) {
       this.store.count('stale_touches')
       return
     }
@@ -350,7 +354,7 @@ export class Table {
     const k = number * RECORD
     this.enter(k)
     for (let i = 0; i < 5; i++) s.torrents[k + i] = words[hash + i]!
-    s.torrents.fill(0, k + T_COMPLETED, k + RECORD)
+    for (let i = T_COMPLETED; i < RECORD; i++) s.torrents[k + i] = 0
     s.torrents[k + T_STATE] = 1
     c[C_TORRENTS]!++
     this.leaveSection(k)
@@ -449,10 +453,16 @@ const sameAddress = (family: Family, unit: number): boolean => {
   return true
 }
 
-/** Six bits of a unit's address: tells a touch that its unit has another peer now. */
-export function checkOf(family: Family, unit: number): number {
+/**
+ * The word that says "still here" of a unit: its number (bits 0-24), its family (bit 25), and six bits of its
+ * address, which tell that the unit has another peer by now. In a family of more than 2^25 units the lowest
+ * of those six are the rest of the number.
+ */
+export function touchOf(family: Family, unit: number): number {
   const u = family.units
   const q = unit * family.stride
   const n = family.keyLength
-  return (Math.imul(u[q]! ^ (u[q + n - 2]! << 3) ^ (u[q + n - 1]! << 1), 0x9e3779b1) >>> 26) & 63
+  const check = Math.imul(u[q]! ^ (u[q + n - 2]! << 3) ^ (u[q + n - 1]! << 1), 0x9e3779b1) >>> 26
+  const high = (check & ~family.highUnits) | (unit >>> 25)
+  return (unit & (TOUCH_IPV6 - 1)) | (n === 3 ? 0 : TOUCH_IPV6) | (high << 26)
 }

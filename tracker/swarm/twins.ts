@@ -4,18 +4,11 @@
 // hash of the peer's address). Refuses: tag 0, which is nobody's.
 
 import { type Family, formOf, sizeOf } from './family.ts'
-import {
-  E_TAGS,
-  E_TWIN_LEECHERS,
-  E_TWIN_SEEDERS,
-  PAGE,
-  T_FLAGS,
-  T_LEECHERS,
-  T_SEEDERS,
-  TAGGED,
-} from './layout.ts'
+import * as layout from './layout.ts'
 import { WHOLE } from './pages.ts'
 import type { Store } from './store.ts'
+
+const { E_TAGS, E_TWIN_LEECHERS, E_TWIN_SEEDERS, PAGE, T_FLAGS, T_LEECHERS, T_SEEDERS, TAGGED } = layout
 
 /**
  * A torrent with a set of so many peers gets a tag index: below it a scan costs less than the index takes
@@ -58,7 +51,7 @@ export function findTagged(store: Store, k: number, v6: boolean, tag: number): F
 /** The tag is the last word of a unit. */
 function scanTags(family: Family, first: number, count: number, tag: number): number {
   const { words } = family
-  const stride = family.stride / 2
+  const stride = family.stride >> 1
   let q = (first + 1) * stride - 1
   for (let i = 0; i < count; i++, q += stride) if (words[q] === tag) return first + i
   return -1
@@ -81,31 +74,27 @@ function findInLeaves(
   at: number,
   tag: number,
 ): number {
-  let found = -1
-  eachTagUnit(store, k, tag, (hash) => {
-    if (found >= 0) return
-    const depth = formOf(set[at + 1]!) - 32
-    const slot = depth === 0 ? 0 : hash >>> (32 - depth)
-    const page = family.directory.words[set[at]! + slot]!
-    for (let i = 0, n = family.pages.count(page); i < n; i++) {
-      const unit = page * PAGE + i
-      if (tagOf(family, unit) === tag && family.hashOf(unit) === hash) found = unit
-    }
-  })
-  return found
-}
-
-/** Address hashes noted for a tag. All units of a tag share a leaf, since only the tag is hashed. */
-function eachTagUnit(store: Store, k: number, tag: number, visit: (hash: number) => void): void {
   const e = store.extension(k)
-  if (e < 0) return
-  const tags = store.tags
-  setTagKey(tags, tag, 0)
-  tags.eachAlike(store.extensions, e + E_TAGS, (unit) => {
-    const q = unit * 4
-    if ((tags.units[q]! | (tags.units[q + 1]! << 16)) === tag)
-      visit((tags.units[q + 2]! | (tags.units[q + 3]! << 16)) >>> 0)
-  })
+  if (e < 0) return -1
+  const { tags, extensions } = store
+  let first = extensions[e + E_TAGS]!
+  let count = sizeOf(extensions[e + E_TAGS + 1]!)
+  if (formOf(extensions[e + E_TAGS + 1]!) > WHOLE) {
+    // All units of a tag share a leaf, since only the tag is hashed.
+    setTagKey(tags, tag, 0)
+    const leaf = tags.leafOf(extensions, e + E_TAGS, tags.hashKey())
+    first = leaf * PAGE
+    count = tags.pages.count(leaf)
+  }
+  const { words } = tags
+  for (let q = first * 2, end = q + count * 2; q < end; q += 2) {
+    if (words[q] !== tag) continue
+    const hash = words[q + 1]! >>> 0
+    const page = family.leafOf(set, at, hash)
+    for (let unit = page * PAGE + family.pages.count(page) - 1; unit >= page * PAGE; unit--)
+      if (tagOf(family, unit) === tag && family.hashOf(unit) === hash) return unit
+  }
+  return -1
 }
 
 function setTagKey(tags: Family, tag: number, hash: number): void {

@@ -8,7 +8,7 @@ import { sizeOf } from './family.ts'
 import { homeOf } from './homes.ts'
 import { BUCKET_MS, C_BUCKET, E_WEB_LEECHERS } from './layout.ts'
 import type { Store } from './store.ts'
-import { checkOf } from './table.ts'
+import { touchOf } from './table.ts'
 import { firstBytesOf, homesOf, isOther, webSetAt } from './web-peers.ts'
 
 /** Browsers named by one answer, at the most. */
@@ -75,7 +75,7 @@ export class WebAnnouncer extends Announcer {
     const unit = this.me
     if (unit < 0 || this.meOther || (homesOf(family, unit) & this.home) === 0) return null
     const age = (this.control[C_BUCKET]! - family.units[unit * family.stride + family.keyLength]!) & 0xffff
-    return age * BUCKET_MS < afterMs ? 0 : unit | (1 << 25) | (checkOf(family, unit) << 26)
+    return age * BUCKET_MS < afterMs ? 0 : touchOf(family, unit)
   }
 
   /** Where the browser of this record is: the bits of its homes; 0: nowhere. */

@@ -27,7 +27,7 @@ export class Windows {
   /** Receives a handle a peer (`Announcer.peerId`), or null. */
   handles: Int32Array | null = null
   handle = 0
-  private random: number
+  declare private random: number
   /** The buffer last written to, and the same bytes as 32-bit words. */
   private out: Uint16Array = new Uint16Array(0)
   private out32: Int32Array = new Int32Array(0)

@@ -21,9 +21,9 @@ export const ringBuffer = (words: number): SharedArrayBuffer => {
  * A ring of 32-bit words; the producer publishes its tail once a batch, the consumer its head once a drain.
  */
 export class WordRing {
-  readonly control: Int32Array<SharedArrayBuffer>
-  readonly words: Int32Array<SharedArrayBuffer>
-  readonly mask: number
+  declare readonly control: Int32Array<SharedArrayBuffer>
+  declare readonly words: Int32Array<SharedArrayBuffer>
+  declare readonly mask: number
   head = 0
   tail = 0
   private headSeen = 0
@@ -92,11 +92,11 @@ export class WordRing {
  * outcome came: so a parked request needs no copy, and its sequence number is its place.
  */
 export class ChangeRing {
-  readonly control: Int32Array<SharedArrayBuffer>
-  readonly words: Int32Array<SharedArrayBuffer>
+  declare readonly control: Int32Array<SharedArrayBuffer>
+  declare readonly words: Int32Array<SharedArrayBuffer>
   /** Slots, a power of two: the most changes that may be parked at once by this front end. */
-  readonly slots: number
-  readonly mask: number
+  declare readonly slots: number
+  declare readonly mask: number
   /** Consumer's next sequence number. */
   head = 0
   /** Producer's next sequence number. */

@@ -9,7 +9,7 @@ import { Gate } from '../credentials/gate.ts'
 import { ADMITTED, MISSING_BY_UDP } from '../credentials/refusals.ts'
 import { addressClass4, addressClass6, addressRefusal, BOGON, PRIVATE, PUBLIC } from '../swarm/address.ts'
 import { type Announcer, BUSY, DENIED, NONE, REFRESH } from '../swarm/announce.ts'
-import { COMPLETED, IPV6, LEAVE, PUT, peerTag, SEEDER, STARTED } from '../swarm/change.ts'
+import * as change from '../swarm/change.ts'
 import type { ConnectionIds } from '../swarm/connection-id.ts'
 import { TICKETS_OFF, TICKETS_REQUIRED } from '../swarm/credentials.ts'
 import { peersAnAddress } from '../swarm/room.ts'
@@ -45,19 +45,11 @@ import {
 import type { Pending } from './pending.ts'
 import { ADDRESS_WORDS, type Inbox, type Outbox } from './slots.ts'
 import { TICKET_ERRORS, Tickets } from './tickets.ts'
-import {
-  ANNOUNCE,
-  CONNECT,
-  ERROR,
-  EVENT_COMPLETED,
-  EVENT_STARTED,
-  EVENT_STOPPED,
-  looksLikeConnect,
-  MAGIC_HI,
-  MAGIC_LO,
-  SCRAPE,
-  swap,
-} from './words.ts'
+import * as bep15 from './words.ts'
+
+const { COMPLETED, IPV6, LEAVE, PUT, peerTag, SEEDER, STARTED } = change
+const { ANNOUNCE, CONNECT, ERROR, EVENT_COMPLETED, EVENT_STARTED, EVENT_STOPPED } = bep15
+const { looksLikeConnect, MAGIC_HI, MAGIC_LO, SCRAPE, swap } = bep15
 
 /** Families of peers, as Announcer takes them. */
 const ONLY4 = 1
@@ -91,20 +83,20 @@ export type PacketParts = {
 }
 
 export class Packets {
-  private readonly store: Store
-  private readonly announcer: Announcer
-  private readonly ids: ConnectionIds
-  private readonly ring: ChangeRing
-  private readonly touches: WordRing
-  private readonly pending: Pending
-  private readonly counts: Counts
-  private readonly parkForMs: number
-  private readonly budget: Budget | null
-  private readonly peers4Most: number
-  private readonly peers6Most: number
-  private readonly scrapeMost: number
-  private readonly gate: Gate
-  private readonly tickets: Tickets
+  declare private readonly store: Store
+  declare private readonly announcer: Announcer
+  declare private readonly ids: ConnectionIds
+  declare private readonly ring: ChangeRing
+  declare private readonly touches: WordRing
+  declare private readonly pending: Pending
+  declare private readonly counts: Counts
+  declare private readonly parkForMs: number
+  declare private readonly budget: Budget | null
+  declare private readonly peers4Most: number
+  declare private readonly peers6Most: number
+  declare private readonly scrapeMost: number
+  declare private readonly gate: Gate
+  declare private readonly tickets: Tickets
   /** The setting `tickets`. */
   private ticketMode = TICKETS_OFF
   /** Changes bring peer_id, key and amounts. */
@@ -117,7 +109,7 @@ export class Packets {
   insists = false
   /** By datagram of the inbox: what `readAhead` has hashed and `handle` has not looked at yet; 0: nothing. */
   private readonly hashes = new Int32Array(HASHES_MOST)
-  private random: number
+  declare private random: number
   private nowMs = 0
   private intervalSeconds = 1800
   private storeFull = false

@@ -7,30 +7,30 @@
 import { ENDPOINT_WORDS, type Inbox, saveEndpoint } from './slots.ts'
 
 export class Pending {
-  readonly endpoints: Int32Array
+  declare readonly endpoints: Int32Array
   /** Words of an endpoint: with a way, where sockets have them. */
-  readonly endpointWords: number
-  readonly transactions: Int32Array
+  declare readonly endpointWords: number
+  declare readonly transactions: Int32Array
   /** Peers wanted. */
-  readonly wants: Int16Array
+  declare readonly wants: Int16Array
   /** Families of peers in the answer: 1 IPv4, 2 IPv6. */
-  readonly families: Uint8Array
+  declare readonly families: Uint8Array
   /** Which of the worker's sockets it came by. */
-  readonly sockets: Uint8Array
-  readonly arrivedMs: Float64Array
-  private readonly held: Uint8Array
-  private readonly mask: number
+  declare readonly sockets: Uint8Array
+  declare readonly arrivedMs: Float64Array
+  declare private readonly held: Uint8Array
+  declare private readonly mask: number
   /**
    * One less than the ring has slots: the next request is written into the ring before anyone knows what it
    * asks.
    */
-  readonly most: number
+  declare readonly most: number
   /** Slots whose change is applied while their swarm could not be read: looked at again in the next turn. */
-  readonly again: Int32Array
+  declare readonly again: Int32Array
   againCount = 0
   /** The oldest sequence number without an outcome, and the next to be given. */
-  private oldest: number
-  private next: number
+  declare private oldest: number
+  declare private next: number
 
   /**
    * `slots`: of the change ring, a power of two; `first`: its next sequence number; `wayWords`: what sockets

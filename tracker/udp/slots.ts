@@ -66,24 +66,24 @@ export const WAY_ARRIVED = 18
 
 /** Received datagrams of one socket. */
 export class Inbox {
-  readonly family: 4 | 6
-  readonly slots: number
-  readonly strideWords: number
-  readonly bytes: Uint8Array
-  readonly words: Int32Array
-  readonly halves: Uint16Array
+  declare readonly family: 4 | 6
+  declare readonly slots: number
+  declare readonly strideWords: number
+  declare readonly bytes: Uint8Array
+  declare readonly words: Int32Array
+  declare readonly halves: Uint16Array
   /** Address slots: who asked. */
-  readonly from: Int32Array
+  declare readonly from: Int32Array
   /** Control slots: which address was asked; 0 where nothing is known. */
-  readonly control: Int32Array
-  readonly controlWords: number
+  declare readonly control: Int32Array
+  declare readonly controlWords: number
   /** Length of datagram i at i * 16 + 14. */
-  readonly lengths: Int32Array
-  readonly receiveBytes: number
-  readonly wayWords: number
-  readonly ways: Int32Array
+  declare readonly lengths: Int32Array
+  declare readonly receiveBytes: number
+  declare readonly wayWords: number
+  declare readonly ways: Int32Array
   /** Words of ways, two by two. */
-  readonly wayTimes: Float64Array
+  declare readonly wayTimes: Float64Array
 
   constructor(
     family: 4 | 6,
@@ -116,21 +116,21 @@ export class Inbox {
 
 /** Answers of one socket, waiting to be sent together. */
 export class Outbox {
-  readonly family: 4 | 6
-  readonly slots: number
-  readonly strideWords: number
-  readonly bytes: Uint8Array
-  readonly words: Int32Array
-  readonly halves: Uint16Array
+  declare readonly family: 4 | 6
+  declare readonly slots: number
+  declare readonly strideWords: number
+  declare readonly bytes: Uint8Array
+  declare readonly words: Int32Array
+  declare readonly halves: Uint16Array
   /** Address slots: whom to answer. */
-  readonly to: Int32Array
+  declare readonly to: Int32Array
   /** Control slots: which address to answer from. */
-  readonly control: Int32Array
-  readonly controlWords: number
+  declare readonly control: Int32Array
+  declare readonly controlWords: number
   /** Length of answer o at o * 4 + 2. */
-  readonly lengths: Int32Array
-  readonly wayWords: number
-  readonly ways: Int32Array
+  declare readonly lengths: Int32Array
+  declare readonly wayWords: number
+  declare readonly ways: Int32Array
   /** Answers in it. */
   count = 0
 

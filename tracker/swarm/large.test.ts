@@ -1,0 +1,38 @@
+// Tables with room for more than 2^25 peers: "still here" reaches the right one wherever it lies, and the
+// words of smaller tables are those that older logs hold.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Announcer, NONE, REFRESH } from './announce.ts'
+import { bornTable } from './born.case.ts'
+import { compact, PUT } from './change.ts'
+import { C_BUCKET, C_FAMILIES, F_TOP, limitsFor, PAGE } from './layout.ts'
+
+/** A peer joins at this unit and says "still here" a bucket later; returns the word. */
+function refreshAt(unit: number, units: number): number {
+  const { store, apply } = bornTable({ ...limitsFor(1 << 20, false), pages4: units / PAGE })
+  store.control[C_FAMILIES + F_TOP] = unit / PAGE
+  const record = Int32Array.of(PUT | (6881 << 16), 0x04030201, 0, 0, 0, 1, 2, 3, 4, 5, 77)
+  const logged = new Int32Array(8)
+  compact(record, 0, logged, 0)
+  apply.table.put(logged, 0)
+  store.control[C_BUCKET]!++
+  const announcer = new Announcer(store, 1)
+  const announce = (): number => announcer.announce(record, 0, 0, 1, new Uint16Array(0), 0)
+  assert.equal(announce(), REFRESH)
+  apply.table.touch(announcer.touch ^ (1 << 31))
+  assert.equal(announce(), REFRESH, 'the word of another peer does not count')
+  apply.table.touch(announcer.touch)
+  assert.equal(announce(), NONE, `unit ${unit} of ${units}`)
+  return announcer.touch
+}
+
+test('a refresh reaches its peer in every quarter of the largest table', () => {
+  const units = limitsFor(2 ** 40, false).pages4 * PAGE
+  for (const unit of [0, 2 ** 25, 2 ** 26 + PAGE, units - PAGE]) refreshAt(unit, units)
+  refreshAt(2 ** 25, 2 ** 25 + PAGE)
+})
+
+test('up to 2^25 units a touch is the word that it was in version 0.4.0', () => {
+  assert.equal(refreshAt(2 ** 25 - PAGE, 2 ** 25), 1442840512)
+})
