@@ -3,7 +3,6 @@
 // address outside a network of its own, and to judge by a single number.
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { cpus, release } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
@@ -18,6 +17,7 @@ import { printAgents } from './agent/report.ts'
 import { crowdRows, hostileRows, idleRow, memoryRow, type Settings, shapeRow } from './agent/rows.ts'
 import { openTracker } from './agent/tracker.ts'
 import { printGoals } from './bench/report.ts'
+import { machine, saveResult, typed } from './results.ts'
 
 const ROWS = ['pair', 'two', 'three', 'memory', 'crowd', 'idle', 'hostile', 'limits'] as const
 const USUAL = ROWS.filter((name) => name !== 'hostile')
@@ -37,6 +37,7 @@ type Options = {
   only?: readonly string[]
   beside?: string
   json?: string
+  save?: boolean
   seed: number
   folder: string
   hostile?: boolean
@@ -59,6 +60,7 @@ const command = newCommand(
   .option('--size <MiB>', 'of the file that moves', wholeNumber(16, 16_384), 1024)
   .option('--only <names>', 'only these clients', (text) => text.split(','))
   .option('--beside <tree>', 'also another tree of ours with its packages: what has changed since')
+  .option('--save', 'keep tables and raw figures in load/results')
   .option('--json <file>', 'results as JSON')
   .option('--seed <n>', 'order of the rounds', wholeNumber(0), 1)
   .option('--folder <path>', 'where the files lie; needs twice their size', MEMORY)
@@ -105,12 +107,18 @@ async function run(options: Options): Promise<number> {
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
-  const machine = `${cpus()[0]?.model ?? 'unknown CPU'}, ${cpus().length} cores, Linux ${release()}, Node ${process.version}`
   const goals = agentGoals(results)
-  process.stdout.write(`\n${machine}\n${printAgents(results)}${printGoals(goals)}`)
-  for (const why of missing) process.stdout.write(`left out: ${why}\n`)
+  const text = [printAgents(results), printGoals(goals), ...missing.map((why) => `left out: ${why}\n`)].join(
+    '',
+  )
+  process.stdout.write(`\n${machine()}\n${text}`)
+  const result = { title: 'The peer agent beside others', command: typed('bench:agent'), text, raw: results }
+  if (options.save === true) say(`kept in ${saveResult('agent', result)}`)
   if (options.json !== undefined)
-    writeFileSync(options.json, `${JSON.stringify({ machine, results, goals, missing }, null, 2)}\n`)
+    writeFileSync(
+      options.json,
+      `${JSON.stringify({ machine: machine(), results, goals, missing }, null, 2)}\n`,
+    )
   const { pair, two, three } = results
   const failed = [pair, two, three].flatMap(
     (row) => row?.standings.filter((one) => one.name === OURS && one.failed !== undefined) ?? [],

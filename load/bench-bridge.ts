@@ -4,6 +4,7 @@
 import { randomBytes, randomInt } from 'node:crypto'
 import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setFlagsFromString } from 'node:v8'
 import { type Command, Flag, newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
 import { complain, parseOr } from '@skep/cli/complain.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
@@ -110,6 +111,8 @@ export async function benchBridge(args: string[]): Promise<number> {
     return OK
   }
   if (options.scripts !== undefined) return writeScripts(options.scripts, options)
+  // Nothing here outlives a request, yet V8 would let its young generation grow by tens of megabytes.
+  setFlagsFromString('--semi-space-growth-factor=1')
   const [port, token] = kept(options.file) ?? [options.port, newToken()]
   const stopped = new Promise<void>((done) => {
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, () => done())

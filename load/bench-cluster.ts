@@ -4,8 +4,8 @@
 
 import { spawn } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { cpus, release, tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { parseOr } from '@skep/cli/complain.ts'
@@ -15,6 +15,7 @@ import { moveRow, outageRow } from './cluster/outage.ts'
 import { type ClusterResults, clusterGoals, printCluster } from './cluster/report.ts'
 import { bytesRows, type ClusterSettings, joinRows, mixRows } from './cluster/rows.ts'
 import { transferRow } from './cluster/transfer.ts'
+import { machine, saveResult, typed } from './results.ts'
 
 const ROWS = ['joins', 'etcd', 'mix', 'bytes', 'kills', 'moves', 'transfer'] as const
 type RowName = (typeof ROWS)[number]
@@ -29,7 +30,9 @@ type Options = {
   kills: number
   keepalive?: number
   rows: readonly RowName[]
+  beside?: string
   json?: string
+  save?: boolean
   seed: number
   folder?: string
   priority?: boolean
@@ -56,6 +59,10 @@ const command = newCommand(
   .option('--kills <n>', 'kill -9 of the leader, at each keepalive', wholeNumber(1), 10)
   .option('--keepalive <time>', 'outages at this keepalive only (default: 1s and 100ms)', readKeepalive)
   .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, [...ROWS])
+  .option('--beside <tree>', 'joins and mix also of another tree of ours with its packages', (path) =>
+    resolve(path),
+  )
+  .option('--save', 'keep tables and raw figures in load/results')
   .option('--json <file>', 'results as JSON')
   .option('--seed <n>', 'populations follow from it', wholeNumber(0), 1)
   .option('--folder <path>', 'where replicas keep their data (the disk that joins are synced to)')
@@ -69,6 +76,7 @@ async function run(options: Options): Promise<number> {
   const quick = options.quick === true
   const settings: ClusterSettings = {
     ...{ folder, say, seed: options.seed, replicas: 3, windowMs: 2000, full: options.full === true },
+    beside: options.beside,
     rounds: quick ? 2 : options.rounds,
     kills: quick ? 3 : options.kills,
     moves: quick ? 3 : 10,
@@ -107,14 +115,16 @@ async function run(options: Options): Promise<number> {
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
-  const machine = `${cpus()[0]?.model ?? 'unknown CPU'}, ${cpus().length} cores, Linux ${release()}, Node ${process.version}`
   const goals = clusterGoals(results)
-  process.stdout.write(`\n${machine}\n${printCluster(results)}${printGoals(goals)}`)
-  for (const why of results.missing) process.stdout.write(`left out: ${why}\n`)
+  const missing = results.missing.map((why) => `left out: ${why}\n`).join('')
+  const text = `${printCluster(results)}${printGoals(goals)}${missing}`
+  process.stdout.write(`\n${machine()}\n${text}`)
+  const result = { title: 'What replication costs', command: typed('bench:cluster'), text, raw: results }
+  if (options.save === true) say(`kept in ${saveResult('cluster', result)}`)
   if (options.json !== undefined)
     writeFileSync(
       options.json,
-      `${JSON.stringify({ machine, date: new Date().toISOString(), results, goals }, null, 2)}\n`,
+      `${JSON.stringify({ machine: machine(), date: new Date().toISOString(), results, goals }, null, 2)}\n`,
     )
   return failed === 0 ? 0 : 1
 }

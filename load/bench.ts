@@ -22,7 +22,7 @@ import {
   scalingRows,
   shapeRow,
 } from './bench/rows.ts'
-import { machine, saveResult } from './results.ts'
+import { machine, saveResult, typed } from './results.ts'
 
 const ROWS = ['hot', 'cold', 'large', 'rates', 'latency', 'joins', 'memory', 'scaling', 'http'] as const
 type RowName = (typeof ROWS)[number]
@@ -33,7 +33,7 @@ type Options = {
   rounds: number
   rows: readonly RowName[]
   only?: readonly string[]
-  beside?: string
+  beside?: readonly string[]
   json?: string
   save?: boolean
   seed: number
@@ -57,7 +57,11 @@ const command = newCommand(
   .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 7)
   .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, [...ROWS])
   .option('--only <names>', 'only these contenders', (text) => text.split(','))
-  .option('--beside <tree>', 'also another tree of ours with its packages: what has changed since')
+  .option(
+    '--beside <tree>',
+    'also another version of ours with its packages; repeatable',
+    (tree, trees: string[] = []) => [...trees, tree],
+  )
   .option('--json <file>', 'results as JSON')
   .option('--save', 'keep tables and raw figures in load/results')
   .option('--seed <n>', 'order of the rounds', wholeNumber(0), 1)
@@ -66,7 +70,7 @@ const command = newCommand(
   .option(PINNED, 'internal: already on its core')
   .addHelpText('after', '\nExit codes: 0 measured, 1 ours failed its checks or did not run, 64 usage.')
 
-async function run(options: Options, typed: string): Promise<number> {
+async function run(options: Options): Promise<number> {
   const say = (line: string): void => void process.stderr.write(`${line}\n`)
   const rows = new Set<RowName>(
     options.quick === true
@@ -103,7 +107,9 @@ async function run(options: Options, typed: string): Promise<number> {
   process.stdout.write(`\n${machine()}\n${text}`)
   const raw = { results, goals: reached, missing }
   if (options.save === true)
-    say(`kept in ${saveResult('rivals', { title: 'Ours beside other trackers', command: typed, text, raw })}`)
+    say(
+      `kept in ${saveResult('rivals', { title: 'Ours beside other trackers', command: typed('bench:rivals'), text, raw })}`,
+    )
   if (options.json !== undefined)
     writeFileSync(
       options.json,
@@ -170,7 +176,7 @@ async function main(args: string[]): Promise<number> {
     process.stderr.write(
       'one core, or no taskset: server and generator disturb each other, trust the ratios only\n',
     )
-  return run(options, ['npm run bench:rivals --', ...args.filter((arg) => arg !== PINNED)].join(' '))
+  return run(options)
 }
 
 process.exit(await main(process.argv.slice(2)))

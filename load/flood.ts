@@ -5,7 +5,7 @@
 // what it was just measured to answer.
 
 import { mkdtempSync, rmSync } from 'node:fs'
-import { cpus, tmpdir } from 'node:os'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -19,6 +19,7 @@ import { fixed, short, table } from './bench/table.ts'
 import { WANTED } from './flood/asking.ts'
 import { Attack, attackByHttp, KINDS, type Kind } from './flood/attack.ts'
 import { Honest, PATIENCE_MS } from './flood/honest.ts'
+import { machine, saveResult, typed } from './results.ts'
 import { buildModel, type Model } from './udp/model.ts'
 
 /** Of what a core was measured to answer, honest and flood together. */
@@ -39,6 +40,7 @@ type Options = {
   kinds: readonly Kind[]
   only?: readonly string[]
   seed: number
+  save?: boolean
   priority?: boolean
   pinned?: boolean
 }
@@ -58,6 +60,7 @@ const command = newCommand(
   .option('--kinds <names>', 'only these floods', readKinds, Object.keys(KINDS) as Kind[])
   .option('--only <names>', 'only these trackers', (text) => text.split(','))
   .option('--seed <n>', 'who asks what follows from it', wholeNumber(0), 1)
+  .option('--save', 'keep the table and raw figures in load/results')
   .option('--priority', 'as root: raise the weight of this session on a busy machine')
   .option(PINNED, 'internal: already on its core')
   .addHelpText('after', '\nExit codes: 0 measured, 1 ours missed a goal, 64 usage.')
@@ -230,9 +233,11 @@ async function run(options: Options): Promise<number> {
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
-  process.stdout.write(`${cpus()[0]?.model ?? 'unknown CPU'}, ${cpus().length} cores\n`)
-  process.stdout.write(`${table(HEAD, rows.map(cells), ['left', 'left'])}\n`)
-  for (const why of missing) process.stdout.write(`left out: ${why}\n`)
+  const lines = [table(HEAD, rows.map(cells), ['left', 'left']), ...missing.map((why) => `left out: ${why}`)]
+  const text = lines.join('\n')
+  process.stdout.write(`${machine()}\n${text}\n`)
+  const result = { title: 'Honest clients in a flood', command: typed('bench:flood'), text, raw: rows }
+  if (options.save === true) say(`kept in ${saveResult('flood', result)}`)
   return rows.every((row) => row.name !== OURS || reached(row)) ? 0 : 1
 }
 

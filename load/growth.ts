@@ -16,7 +16,7 @@ import { shapeOf } from './bench/rows.ts'
 import { fixed, short, table } from './bench/table.ts'
 import { joinRows } from './cluster/rows.ts'
 import { linePlot } from './plot.ts'
-import { machine, saveResult } from './results.ts'
+import { machine, saveResult, typed } from './results.ts'
 
 const NUMWANT = 30
 const WINDOW_MS = 500
@@ -31,9 +31,9 @@ const PEERS: readonly (readonly [number, number])[] = [
   [5_000_000, 50_000_000],
 ]
 const TORRENTS: readonly (readonly [number, number])[] = [
-  [1, 500_000],
-  [1_000, 500_000],
-  [500_000, 500_000],
+  [1, 5_000_000],
+  [1_000, 1_000_000],
+  [1_000_000, 1_000_000],
 ]
 const REPLICAS = [1, 3, 5, 7]
 
@@ -43,7 +43,7 @@ const command = newCommand(
   'npm run bench:growth --',
   'Answers, memory and disk from 10,000 peers on, and joins of 1 to 7 replicas; see docs/scale.md.',
 )
-  .option('--most <peers>', 'no larger populations', wholeNumber(10_000), 10_000_000)
+  .option('--most <peers>', 'no larger populations', wholeNumber(10_000), 50_000_000)
   .option('--rounds <n>', 'of each', wholeNumber(1), 3)
   .option('--folder <path>', 'where servers keep their data')
   .option('--save', 'keep tables, plots and raw figures in load/results')
@@ -57,7 +57,9 @@ type Size = {
   readonly answersPerSecond: number
   readonly cpuUs: number
   readonly bytesPerPeer: number
-  readonly diskBytes: number
+  readonly joinUs: number
+  readonly logBytes: number
+  readonly snapshotBytes: number
   readonly failed: string | undefined
 }
 
@@ -79,35 +81,38 @@ async function sizeOf(
     memory: `${Math.max(1, Math.ceil((peers * 2 * BYTES_A_PEER) / 2 ** 30))}GiB`,
   })
   try {
-    const { running, failed, bytesPerPeer } = field.entrants[0]!
+    const { running, failed, bytesPerPeer, insertUs: joinUs } = field.entrants[0]!
     const [standing] = await playRounds(field, baseWork(NUMWANT), {
       ...{ rounds, warmMs: 100, ms: WINDOW_MS, seed: 1, say: () => {} },
     })
     const { answersPerSecond = Number.NaN, cpuUs = Number.NaN } = standing ?? {}
-    const diskBytes = bytesIn(running.dataDir)
-    return { torrents, peers, answersPerSecond, cpuUs, bytesPerPeer, diskBytes, failed }
+    await running.server.stop()
+    const place = join(running.dataDir, 'data/replica')
+    const disk = { logBytes: bytesIn(join(place, 'store')), snapshotBytes: bytesIn(join(place, 'snapshots')) }
+    return {
+      torrents,
+      peers,
+      answersPerSecond,
+      cpuUs,
+      joinUs,
+      bytesPerPeer,
+      ...disk,
+      failed: failed ?? standing?.failed,
+    }
   } finally {
     await field.stop()
   }
 }
 
-const rowOf = ({
-  torrents,
-  peers,
-  answersPerSecond,
-  cpuUs,
-  bytesPerPeer,
-  diskBytes,
-  failed,
-}: Size): string[] =>
-  failed === undefined
-    ? [
-        ...[short(peers), short(torrents), short(answersPerSecond), fixed(cpuUs), fixed(bytesPerPeer, 1)],
-        fixed(diskBytes / 2 ** 20, 0),
-      ]
-    : [short(peers), short(torrents), failed]
+function rowOf(size: Size): string[] {
+  const shape = [short(size.peers), short(size.torrents)]
+  if (size.failed !== undefined) return [...shape, size.failed]
+  const costs = [fixed(size.cpuUs), fixed(size.joinUs, 1), fixed(size.bytesPerPeer, 1)]
+  const disk = [size.logBytes, size.snapshotBytes].map((bytes) => fixed(bytes / 2 ** 20, 0))
+  return [...shape, short(size.answersPerSecond), ...costs, ...disk]
+}
 
-async function run(options: Options, typed: string): Promise<number> {
+async function run(options: Options): Promise<number> {
   const folder = mkdtempSync(join(options.folder ?? tmpdir(), 'skep-growth-'))
   const { contenders } = await findContenders({ build: false, only: [OURS] })
   const ours = contenders[0]!
@@ -117,7 +122,7 @@ async function run(options: Options, typed: string): Promise<number> {
     const sizes: Size[] = []
     for (const size of PEERS.filter(fits)) sizes.push(await sizeOf(ours, size, folder, options))
     const shapes: Size[] = []
-    for (const size of TORRENTS) shapes.push(await sizeOf(ours, size, folder, options))
+    for (const size of TORRENTS.filter(fits)) shapes.push(await sizeOf(ours, size, folder, options))
     const joins: [number, number, number, number][] = []
     // Replicas share all cores.
     unpin()
@@ -137,7 +142,16 @@ async function run(options: Options, typed: string): Promise<number> {
       joins.push([replicas, saturated!.joinsPerSecond, saturated!.cpuUsPerJoin, saturated!.p99Ms])
     }
     const line = fit(sizes.map(({ peers, bytesPerPeer }) => ({ peers, bytes: peers * bytesPerPeer })))
-    const head = ['peers', 'torrents', 'answers/s', 'CPU us', 'bytes/peer', 'disk MiB']
+    const head = [
+      'peers',
+      'torrents',
+      'answers/s',
+      'CPU us',
+      'a join us',
+      'bytes/peer',
+      'log MiB',
+      'snapshot MiB',
+    ]
     const text = [
       table(head, [...sizes, ...shapes].map(rowOf)),
       `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes a peer; farthest from it: ${short(line.bend.peers)} peers, ${(line.bend.share * 100).toFixed(0)} %\n`,
@@ -161,7 +175,7 @@ async function run(options: Options, typed: string): Promise<number> {
       const raw = { sizes, shapes, joins, line }
       const pictures = { 'growth.svg': picture }
       say(
-        `kept in ${saveResult('growth', { title: 'How a tracker grows', command: typed, text, raw, pictures })}`,
+        `kept in ${saveResult('growth', { title: 'How a tracker grows', command: typed('bench:growth'), text, raw, pictures })}`,
       )
     }
     return [...sizes, ...shapes].some(({ failed }) => failed !== undefined) ? 1 : 0
@@ -175,7 +189,7 @@ async function main(args: string[]): Promise<number> {
   if (wrong !== null) return wrong
   const options = command.opts<Options>()
   if (options.pinned !== true && canPin()) return pin(fileURLToPath(import.meta.url), args)
-  return run(options, ['npm run bench:growth --', ...args.filter((arg) => arg !== PINNED)].join(' '))
+  return run(options)
 }
 
 process.exit(await main(process.argv.slice(2)))

@@ -23,11 +23,23 @@ export type Result = {
 export const machine = (): string =>
   `${cpus()[0]?.model.trim() ?? 'unknown CPU'}, ${cpus().length} cores, ${Math.round(totalmem() / 2 ** 30)} GiB, Linux ${release()}, Node ${process.version}`
 
+/** Flags by which a benchmark starts itself again. */
+const INTERNAL = ['--pinned', '--inside']
+
+/** How this run of an npm script was asked for. Other trees are named by their commits, not by their paths. */
+export function typed(script: string, args = process.argv.slice(2)): string {
+  const words = args.map((word, i) => (args[i - 1] === '--beside' ? `../skep-${commitOf(word)}` : word))
+  return [`npm run ${script} --`, ...words.filter((word) => !INTERNAL.includes(word))].join(' ')
+}
+
+const commitOf = (tree: string): string =>
+  spawnSync('git', ['-C', tree, 'rev-parse', '--short', 'HEAD'], { encoding: 'utf8' }).stdout?.trim() ||
+  'unknown'
+
 /** Writes `load/results/DATE-NAME.md`; returns its path. */
 export function saveResult(name: string, result: Result, at = new Date()): string {
   const date = at.toISOString().slice(0, 10)
   const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as { version: string }
-  const commit = spawnSync('git', ['-C', ROOT, 'rev-parse', '--short', 'HEAD'], { encoding: 'utf8' })
   mkdirSync(FOLDER, { recursive: true })
   const pictures = Object.entries(result.pictures ?? {}).map(([file, svg]) => {
     writeFileSync(join(FOLDER, `${date}-${file}`), svg)
@@ -35,7 +47,7 @@ export function saveResult(name: string, result: Result, at = new Date()): strin
   })
   const page = [
     `# ${result.title}\n`,
-    `${date}, Skep ${version} (${commit.stdout?.trim() || 'no commit'}), ${machine()}\n`,
+    `${date}, Skep ${version} (${commitOf(ROOT)}), ${machine()}\n`,
     `\`\`\`\n${result.command}\n\`\`\`\n`,
     ...pictures,
     `\`\`\`\n${result.text.trim()}\n\`\`\`\n`,

@@ -6,7 +6,7 @@
 import { spawnSync } from 'node:child_process'
 import { chmodSync, existsSync, mkdirSync, mkdtempSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { Model } from '../udp/model.ts'
@@ -141,17 +141,17 @@ function findOpentracker(): Contender | string {
   }
 }
 
-/** `uring`: by io_uring instead of a call for each datagram. */
+/** `uring`: by io_uring instead of a call for each datagram; one build has both. */
 function findAquatic(mayBuild: boolean, uring = false): Contender | string {
   const name = uring ? AQUATIC_URING : 'aquatic'
-  const root = join(cacheFolder(), name)
+  const root = join(cacheFolder(), AQUATIC_URING)
   const program = join(root, 'bin', 'aquatic_udp')
   if (!existsSync(program)) {
     if (!has('cargo')) return `${name} is not built and there is no cargo`
     if (!mayBuild) return `${name} is not built yet (a run without --quick builds it, about two minutes)`
     process.stderr.write(`building aquatic_udp ${AQUATIC_VERSION} with cargo, once, into ${root}\n`)
     const args = ['install', 'aquatic_udp', '--version', AQUATIC_VERSION, '--locked', '--root', root]
-    const features = uring ? 'mimalloc,io-uring' : 'mimalloc'
+    const features = 'mimalloc,io-uring'
     const built = spawnSync('cargo', [...args, '--no-default-features', '--features', features], {
       encoding: 'utf8',
       timeout: BUILD_MS,
@@ -168,7 +168,7 @@ function findAquatic(mayBuild: boolean, uring = false): Contender | string {
           '[network]',
           `address = "127.0.0.1:${port}"`,
           'only_ipv6 = false',
-          ...(uring ? ['use_io_uring = true'] : []),
+          `use_io_uring = ${uring}`,
           '[protocol]',
           'max_response_peers = 74',
           '[statistics]',
@@ -195,11 +195,11 @@ async function findBittorrentTracker(): Promise<Contender | string> {
   }
 }
 
-/** Who can take part here, and why the others cannot. `beside`: another tree of ours. */
+/** Who can take part here, and why the others cannot. `beside`: other trees of ours. */
 export async function findContenders(options: {
   build: boolean
   only?: readonly string[]
-  beside?: string
+  beside?: readonly string[]
 }): Promise<{ contenders: Contender[]; missing: string[] }> {
   const contenders: Contender[] = []
   const missing: string[] = []
@@ -212,8 +212,7 @@ export async function findContenders(options: {
     [NPM_TRACKER, findBittorrentTracker],
   ]
   const asked = finders.filter(([name]) => options.only?.includes(name) ?? true).map(([, find]) => find)
-  const { beside } = options
-  if (beside !== undefined) asked.push(() => findBeside(beside))
+  for (const tree of options.beside ?? []) asked.push(() => findBeside(resolve(tree)))
   for (const find of asked) {
     const found = await find()
     if (typeof found === 'string') missing.push(found)

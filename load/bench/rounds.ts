@@ -5,14 +5,22 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Work } from '../udp/asks.ts'
 import { Generator } from '../udp/generator.ts'
-import { buildModel, type Homes, type Model, peersBySocket, type Shape, sizeOf } from '../udp/model.ts'
+import {
+  buildModel,
+  type Homes,
+  type Model,
+  peersBySocket,
+  type Shape,
+  sizeOf,
+  swarmLimit,
+} from '../udp/model.ts'
 import { seeded } from '../udp/random.ts'
 import { defaultSources, openSources } from '../udp/target.ts'
 import { faultsOf } from '../udp/verify.ts'
 import { type Contender, ECHO, OURS, type Running, type StartOptions } from './contenders.ts'
 import { type Measured, measure } from './measure.ts'
 import { cpuMicroseconds, residentBytes } from './process-cost.ts'
-import { median, medianInterval, quantile } from './table.ts'
+import { median, medianInterval, quantile, short } from './table.ts'
 
 /**
  * Sources of the generator, and requests outstanding on each; more overflow the small receive buffers of
@@ -21,6 +29,11 @@ import { median, medianInterval, quantile } from './table.ts'
 const SOURCES = 8
 const WINDOW = 24
 const PRELOAD_WINDOW = 32
+/** Of all sources together, at ours: its answers wait for a disk, and its buffer has room for them. */
+const OUR_PRELOAD_WINDOW = 4096
+/** A preload may be as slow as this, and says so often how far it is. */
+const PRELOAD_LEAST_PER_MS = 10
+const PROGRESS_MS = 20_000
 /** At rest: so many looks in a row with at most this share of a core; it is waited for as long as this. */
 const REST_LOOK_MS = 500
 const REST_LOOKS = 3
@@ -89,7 +102,10 @@ export async function openField(
   options: FieldOptions,
 ): Promise<Field> {
   const model = buildModel(shape)
-  const homes: Homes = { addresses: SOURCES, sockets: SOURCES }
+  // Each peer of a swarm has an address and port of its own.
+  const needed = Math.ceil(sizeOf(model, model.largest) / swarmLimit({ addresses: 1, sockets: 1 }))
+  const sources = Math.max(SOURCES, needed)
+  const homes: Homes = { addresses: sources, sockets: sources }
   const lists = peersBySocket(model, homes)
   const entrants: Entrant[] = []
   const expected = expectedPeers(model, numwant)
@@ -114,11 +130,11 @@ export async function openField(
   return { model, entrants, stop }
 }
 
-async function openGenerator(port: number, model: Model, lists?: Uint32Array[]): Promise<Generator> {
+async function openGenerator(port: number, model: Model, lists: Uint32Array[]): Promise<Generator> {
   const target = { address: '127.0.0.1', port, family: 4 as const }
-  const sources = await defaultSources(target, SOURCES)
+  const sources = await defaultSources(target, lists.length)
   const { io, homes, raw } = await openSources(target, sources, { engine: 'auto', answerBytes: ANSWER_BYTES })
-  return new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: 1, ...(lists && { lists }) })
+  return new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: 1, lists })
 }
 
 async function enter(
@@ -144,20 +160,16 @@ async function enter(
   const peers = generator.model.shape.peers
   const before = residentBytes([server.pid])
   const began = performance.now()
-  const cpu = await spent([server.pid], async () => {
-    const left = await generator.preload(
-      { ...work, window: PRELOAD_WINDOW },
-      () => {},
-      Math.max(120_000, peers / 20),
-    )
-    if (left > 0) say(`${name}: ${left} peers were never acknowledged`)
-  })
-  const complete = generator.swarms.known[generator.model.largest]! > 0
+  const cpuBefore = cpuMicroseconds([server.pid])
+  const left = await preload(name, generator, work, say)
+  const cpu = cpuMicroseconds([server.pid]) - cpuBefore
   say(`${name}: loaded ${peers} peers in ${((performance.now() - began) / 1000).toFixed(1)} s`)
   await atRest(server.pid)
   const bytesPerPeer = (residentBytes([server.pid]) - before) / peers
   const loaded = { ...none, bytesPerPeer, insertUs: cpu / peers }
-  if (!complete) return { ...loaded, failed: 'did not acknowledge the whole population' }
+  if (left > 0) return { ...loaded, failed: `never acknowledged ${left} peers` }
+  // Its rest may have outlasted the connection IDs.
+  await generator.connect(READY_MS)
   const checked = await measure(generator, work, { warmMs: 500, ms: CHECK_MS, pids: [server.pid] })
   const diversity = numwant > 0 ? await generator.diversity(DIVERSITY_ANSWERS, numwant) : 1
   const failed = judge(checked, diversity, expected)
@@ -176,10 +188,23 @@ async function atRest(pid: number): Promise<void> {
   }
 }
 
-async function spent(pids: readonly number[], what: () => Promise<void>): Promise<number> {
-  const before = cpuMicroseconds(pids)
-  await what()
-  return cpuMicroseconds(pids) - before
+/** Returns how many peers were never acknowledged. */
+function preload(
+  name: string,
+  generator: Generator,
+  work: Work,
+  say: (line: string) => void,
+): Promise<number> {
+  const { peers } = generator.model.shape
+  const window = name.startsWith(OURS) ? Math.ceil(OUR_PRELOAD_WINDOW / generator.io.count) : PRELOAD_WINDOW
+  let saidMs = performance.now()
+  const progress = (done: number): void => {
+    if (performance.now() < saidMs + PROGRESS_MS) return
+    saidMs = performance.now()
+    say(`${name}: ${short(done)} of ${short(peers)} peers`)
+  }
+  const loading = { ...work, window, numwant: 0 }
+  return generator.preload(loading, progress, Math.max(120_000, peers / PRELOAD_LEAST_PER_MS))
 }
 
 /** Answers without peers are fast, and so are wrong ones: neither gets a number. */
@@ -236,6 +261,7 @@ export async function playRounds(
     }
     for (const { running, generator } of order) {
       if (!running.server.alive()) continue
+      await generator.connect(READY_MS)
       const its = { ...work, verify: work.verify && running.name !== ECHO }
       const measured = await measure(generator, its, {
         warmMs: options.warmMs,

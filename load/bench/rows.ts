@@ -213,10 +213,13 @@ export async function memoryRow(
   return { name, peers, bytesPerPeer: field.entrants[0]!.bytesPerPeer }
 }
 
-/** From one worker up, as cores allow: the generator keeps the last core, the workers get the others. */
+/**
+ * From one worker up, as cores allow: the generator keeps the last core, the workers get the others. Of
+ * two cores the second worker shares the generator's.
+ */
 export async function scalingRows(ours: Contender, settings: BenchSettings): Promise<ScalingRow[] | string> {
-  const cores = cpus().length - 1
-  if (cores < 2) return "one core is the generator's: scaling needs three cores or more"
+  if (cpus().length < 2) return 'scaling needs two cores or more'
+  const cores = Math.max(2, cpus().length - 1)
   const rows: ScalingRow[] = []
   for (let workers = 1; workers <= cores; workers++) {
     settings.say(`== scaling: ${workers} workers`)

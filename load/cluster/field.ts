@@ -11,7 +11,7 @@ import { freePort, type Server, startServer } from '../bench/servers.ts'
 const HOST = '127.0.0.1'
 const READY_MS = 60_000
 const ASK_MS = 5000
-const ENTRY = fileURLToPath(new URL('../../skep.ts', import.meta.url))
+const OWN_TREE = fileURLToPath(new URL('../..', import.meta.url))
 
 export type Member = {
   readonly name: string
@@ -36,11 +36,12 @@ export const pidsOf = ({ members }: Cluster): number[] => members.map(({ server 
 const cleanEnvironment = (): NodeJS.ProcessEnv =>
   Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
 
-/** Starts `count` replicas (one: alone, without peers) and waits until all answer. */
+/** Starts `count` replicas (one: alone, without peers) of a tree of ours, and waits until all answer. */
 export async function openCluster(
   folder: string,
   count: number,
   more: readonly string[] = [],
+  tree = OWN_TREE,
 ): Promise<Cluster> {
   const place = mkdtempSync(join(folder, `cluster-of-${count}-`))
   const key = randomBytes(32).toString('hex')
@@ -55,7 +56,17 @@ export async function openCluster(
     const name = `r${i}`
     mkdirSync(join(place, name))
     const command = [
-      ...[process.execPath, ENTRY, 'tracker', '--name', name, '--host', HOST, '--udp-port', String(udp)],
+      ...[
+        process.execPath,
+        join(tree, 'skep.ts'),
+        'tracker',
+        '--name',
+        name,
+        '--host',
+        HOST,
+        '--udp-port',
+        String(udp),
+      ],
       ...['--http-port', String(http), '--control-port', String(control), '--network-key-file', keyFile],
       ...['--data-dir', join(place, name), '--udp-workers', '1', '--peer-details', 'off'],
       ...['--memory', '1GiB', '--log-level', 'warn', '--replica-port', String(replica)],

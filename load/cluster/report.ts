@@ -1,11 +1,11 @@
 // The tables of the cluster's benchmark, and our goals for it. Refuses: to leave out what could not be
 // measured.
 
-import type { Goal } from '../bench/goals.ts'
+import { type Goal, least, most } from '../bench/goals.ts'
 import { fixed, median, short, table } from '../bench/table.ts'
 import type { EtcdRow } from './etcd.ts'
 import type { MoveRow, OutageRow } from './outage.ts'
-import type { BytesRow, LoadRow, MixRow } from './rows.ts'
+import { type BytesRow, type LoadRow, type MixRow, paired } from './rows.ts'
 import type { TransferRow } from './transfer.ts'
 
 export type ClusterResults = {
@@ -33,15 +33,6 @@ const OUTAGE_BEYOND_MS = 500
 const MOVE_MOST_MS = 50
 const TRANSFER_LEAST = 0.5
 const PAUSE_MOST_MS = 50
-
-const met = (measured: number, ok: boolean): boolean | undefined =>
-  Number.isFinite(measured) ? ok : undefined
-const most = (what: string, measured: number, limit: number, unit: string): Goal => ({
-  ...{ what, measured, unit, most: limit, met: met(measured, measured <= limit) },
-})
-const least = (what: string, measured: number, limit: number, unit: string): Goal => ({
-  ...{ what, measured, unit, least: limit, met: met(measured, measured >= limit) },
-})
 
 export function clusterGoals(results: ClusterResults): Goal[] {
   const { joins = [], etcd, mix = [], bytes = [], outages, moves, transfer } = results
@@ -110,6 +101,7 @@ const loadCells = (row: LoadRow, name = row.name): string[] => [
   ...[fixed(row.clusterCores), fixed(row.generatorCores), fixed(row.p50Ms, 1), fixed(row.p99Ms, 1)],
   ...[`${fixed(row.loss * 100, 2)} %`, short(row.heldBack)],
 ]
+const OTHER = '  the other tree'
 const LOAD_HEAD = [
   ...['answers/s', 'joins/s', 'CPU us', 'CPU us/join', 'cores', 'generator', 'p50 ms', 'p99 ms', 'lost'],
   'held back',
@@ -119,20 +111,7 @@ const ms = (values: readonly number[]): string[] => [fixed(median(values), 0), f
 export function printCluster(results: ClusterResults): string {
   const { joins, etcd, mix, bytes, outages, moves, transfer } = results
   const parts: string[] = []
-  if (joins !== undefined) {
-    parts.push(
-      table(
-        ['first joins, three replicas', ...LOAD_HEAD],
-        joins.map((row) => loadCells(row)),
-      ),
-    )
-    for (const row of joins)
-      parts.push(
-        `  ${row.name}, us an answer by thread: ${Object.entries(row.threads)
-          .map(([name, us]) => `${name} ${fixed(us)}`)
-          .join(', ')}`,
-      )
-  }
+  if (joins !== undefined) parts.push(joinsTable(joins))
   if (etcd !== undefined)
     parts.push(
       table(
@@ -159,16 +138,7 @@ export function printCluster(results: ClusterResults): string {
         ],
       ),
     )
-  if (mix !== undefined)
-    parts.push(
-      table(
-        ['95 refreshes, 4 joins, 1 scrape', ...LOAD_HEAD, 'ratio'],
-        mix.flatMap(({ name, cluster, single, ratio }) => [
-          [...loadCells(cluster, `${name}, three`), fixed(ratio)],
-          [...loadCells(single, `${name}, one`), ''],
-        ]),
-      ),
-    )
+  if (mix !== undefined) parts.push(mixTable(mix))
   if (bytes !== undefined)
     parts.push(
       table(
@@ -226,6 +196,32 @@ export function printCluster(results: ClusterResults): string {
     )
   if (transfer !== undefined) parts.push(transferTable(transfer))
   return parts.map((part) => `\n${part}\n`).join('')
+}
+
+function joinsTable(joins: readonly LoadRow[]): string {
+  const cells = joins.flatMap((row) => [
+    loadCells(row),
+    ...(row.beside ? [loadCells(row.beside, OTHER)] : []),
+  ])
+  const lines = [table(['first joins, three replicas', ...LOAD_HEAD], cells), '']
+  for (const row of joins) {
+    const threads = Object.entries(row.threads).map(([name, us]) => `${name} ${fixed(us)}`)
+    lines.push(`  ${row.name}, us an answer by thread: ${threads.join(', ')}`)
+    if (row.beside === undefined) continue
+    const [cpu, p99] = [paired(row, row.beside, 'cpuUs'), paired(row, row.beside, 'p99Ms')]
+    lines.push(`    of the other tree's, round by round: CPU ${fixed(cpu)}, p99 ${fixed(p99)}`)
+  }
+  return lines.join('\n')
+}
+
+function mixTable(mix: readonly MixRow[]): string {
+  const cellsOf = ({ cluster, single, ratio, beside }: MixRow, name: string): string[][] => [
+    [...loadCells(cluster, `${name}, three`), fixed(ratio)],
+    [...loadCells(single, `${name}, one`), ''],
+    ...(beside === undefined ? [] : cellsOf(beside, OTHER)),
+  ]
+  const cells = mix.flatMap((row) => cellsOf(row, row.name))
+  return table(['95 refreshes, 4 joins, 1 scrape', ...LOAD_HEAD, 'ratio'], cells)
 }
 
 const transferTable = (row: TransferRow): string =>

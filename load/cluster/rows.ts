@@ -4,6 +4,7 @@
 import { median } from '../bench/table.ts'
 import type { Work } from '../udp/asks.ts'
 import type { Generator } from '../udp/generator.ts'
+import type { Shape } from '../udp/model.ts'
 import {
   type Cluster,
   leaderOf,
@@ -25,6 +26,8 @@ export type ClusterSettings = {
   readonly kills: number
   readonly moves: number
   readonly full: boolean
+  /** Another tree of ours with its packages, which takes turns with this one. */
+  readonly beside?: string | undefined
   readonly say: (line: string) => void
 }
 
@@ -32,6 +35,8 @@ export type LoadRow = Omit<ClusterWindow, 'threads'> & {
   readonly name: string
   readonly rounds: readonly ClusterWindow[]
   readonly threads: Record<string, number>
+  /** The same of the other tree, round by round. */
+  readonly beside?: LoadRow | undefined
 }
 
 const SMALL = { torrents: 10_000, peers: 6_000, skew: 3, seeders: 0.75 }
@@ -81,52 +86,82 @@ async function verified(cluster: Cluster, loads: readonly Generator[], work: Wor
   throw new Error(`wrong answers: ${kinds.map(([kind, n]) => `${kind} ${n}`).join(', ')} ${texts.join('; ')}`)
 }
 
-async function windows(
+type Side = { readonly cluster: Cluster; readonly loads: Generator[] }
+
+/** Loaded clusters of these sizes, of this tree and then of the other one, for as long as `use` takes. */
+async function withSides<T>(
+  { folder, seed, beside }: ClusterSettings,
+  sizes: readonly number[],
+  shapeOf: (replicas: number) => Omit<Shape, 'seed'>,
+  use: (sides: readonly Side[]) => Promise<T>,
+): Promise<T> {
+  const sides: Side[] = []
+  try {
+    for (const tree of new Set([undefined, beside]))
+      for (const replicas of sizes) {
+        const side: Side = { cluster: await openCluster(folder, replicas, [], tree), loads: [] }
+        sides.push(side)
+        side.loads.push(...(await openLoads(side.cluster.members, shapeOf(replicas), seed)))
+      }
+    return await use(sides)
+  } finally {
+    for (const { cluster, loads } of sides) {
+      closeLoads(loads)
+      await stopCluster(cluster)
+    }
+  }
+}
+
+/** A row for each side; they take turns, in the other order each round. */
+async function inTurns(
   name: string,
-  cluster: Cluster,
-  loads: readonly Generator[],
+  sides: readonly Side[],
   work: Work,
   settings: ClusterSettings,
-): Promise<LoadRow> {
-  const rounds: ClusterWindow[] = []
-  for (let i = 0; i < settings.rounds; i++) {
-    rounds.push(await measureCluster(cluster, loads, work, { warmMs: WARM_MS, ms: settings.windowMs }))
-    await drain(loads, work, 2000)
-  }
-  const row = middle(name, rounds)
-  settings.say(
-    `${name}: ${row.joinsPerSecond.toFixed(0)} joins/s, ${row.cpuUsPerJoin.toFixed(1)} us a join, p99 ${row.p99Ms.toFixed(1)} ms`,
-  )
-  return row
+): Promise<LoadRow[]> {
+  const all = sides.map((side) => ({ ...side, rounds: [] as ClusterWindow[] }))
+  for (let i = 0; i < settings.rounds; i++)
+    for (const { cluster, loads, rounds } of i % 2 === 0 ? all : all.toReversed()) {
+      rounds.push(await measureCluster(cluster, loads, work, { warmMs: WARM_MS, ms: settings.windowMs }))
+      await drain(loads, work, 2000)
+    }
+  const rows = all.map(({ rounds }) => middle(name, rounds))
+  settings.say(`${name}: ${rows.map(({ cpuUs }) => cpuUs.toFixed(1)).join(', ')} us an answer`)
+  return rows
+}
+
+/** Median of a / b, round by round. */
+export const paired = (a: LoadRow, b: LoadRow, what: 'cpuUs' | 'p99Ms'): number =>
+  median(a.rounds.map((window, i) => window[what] / b.rounds[i]![what]))
+
+async function leaderAlone({ cluster, loads }: Side): Promise<Side> {
+  return { cluster, loads: [loads[cluster.members.indexOf(await untilLeader(cluster))]!] }
 }
 
 /**
  * First joins of new peers: as many as go through, and at a fixed rate; asked of the leader alone, and of
  * all.
  */
-export async function joinRows(settings: ClusterSettings): Promise<LoadRow[]> {
+export function joinRows(settings: ClusterSettings): Promise<LoadRow[]> {
   settings.say('== first joins, every one committed')
-  const cluster = await openCluster(settings.folder, settings.replicas)
-  const loads: Generator[] = []
-  try {
-    loads.push(...(await openLoads(cluster.members, SMALL, settings.seed)))
-    const leader = cluster.members.indexOf(await untilLeader(cluster))
+  const saturated = clusterWork(1000, { window: SATURATED_WINDOW })
+  const fixed = { ...saturated, window: RATE_WINDOW, burst: RATE_BURST, rate: HALF_RATE }
+  const measure = async (sides: readonly Side[]): Promise<LoadRow[]> => {
+    for (const { cluster, loads } of sides) await verified(cluster, loads, saturated)
+    const leaders = await Promise.all(sides.map(leaderAlone))
     const rows: LoadRow[] = []
-    const saturated = clusterWork(1000, { window: SATURATED_WINDOW })
-    const fixed = { ...saturated, window: RATE_WINDOW, burst: RATE_BURST, rate: HALF_RATE }
-    await verified(cluster, loads, saturated)
-    for (const [who, some] of [
-      ['each', loads],
-      ['the leader', [loads[leader]!]],
+    for (const [name, asked, work] of [
+      ['saturated, asked of each', sides, saturated],
+      [`${HALF_RATE}/s offered to each`, sides, fixed],
+      ['saturated, asked of the leader', leaders, saturated],
+      [`${HALF_RATE}/s offered to the leader`, leaders, fixed],
     ] as const) {
-      rows.push(await windows(`saturated, asked of ${who}`, cluster, some, saturated, settings))
-      rows.push(await windows(`${HALF_RATE}/s offered to ${who}`, cluster, some, fixed, settings))
+      const [own, beside] = await inTurns(name, asked, work, settings)
+      rows.push({ ...own!, beside })
     }
     return rows
-  } finally {
-    closeLoads(loads)
-    await stopCluster(cluster)
   }
+  return withSides(settings, [settings.replicas], () => SMALL, measure)
 }
 
 export type MixRow = {
@@ -135,53 +170,29 @@ export type MixRow = {
   readonly single: LoadRow
   /** Answers a CPU second of the cluster / of the single replica, within a round. */
   readonly ratio: number
+  readonly beside?: MixRow | undefined
 }
 
 /** 95 refreshes, 4 joins, 1 scrape: the cluster and a replica alone, in turns. */
-export async function mixRows(settings: ClusterSettings): Promise<MixRow[]> {
+export function mixRows(settings: ClusterSettings): Promise<MixRow[]> {
   settings.say('== mix of refreshes, joins and scrapes, beside a single replica')
-  const cluster = await openCluster(settings.folder, settings.replicas)
-  const single = await openCluster(settings.folder, 1)
-  const [many, one]: [Generator[], Generator[]] = [[], []]
-  try {
-    many.push(
-      ...(await openLoads(
-        cluster.members,
-        { ...LARGE, peers: LARGE.peers / settings.replicas },
-        settings.seed,
-      )),
-    )
-    one.push(...(await openLoads(single.members, LARGE, settings.seed + 100)))
-    const closed = clusterWork(0, { ...MIX, window: MIX_WINDOW })
-    const fixed = { ...closed, window: RATE_WINDOW, burst: RATE_BURST, rate: MIX_RATE }
-    await verified(cluster, many, closed)
-    await verified(single, one, closed)
+  const closed = clusterWork(0, { ...MIX, window: MIX_WINDOW })
+  const fixed = { ...closed, window: RATE_WINDOW, burst: RATE_BURST, rate: MIX_RATE }
+  const measure = async (sides: readonly Side[]): Promise<MixRow[]> => {
+    for (const { cluster, loads } of sides) await verified(cluster, loads, closed)
     const rows: MixRow[] = []
     for (const [name, work] of [
       ['saturated', closed],
       [`${MIX_RATE}/s offered`, fixed],
     ] as const) {
-      const rounds: [ClusterWindow[], ClusterWindow[]] = [[], []]
-      for (let i = 0; i < settings.rounds; i++)
-        for (const [side, field, loads] of [
-          [0, cluster, many],
-          [1, single, one],
-        ] as const) {
-          rounds[side].push(
-            await measureCluster(field, loads, work, { warmMs: WARM_MS, ms: settings.windowMs }),
-          )
-          await drain(loads, work, 2000)
-        }
-      const ratio = median(rounds[0].map((w, i) => rounds[1][i]!.cpuUs / w.cpuUs))
-      rows.push({ name, cluster: middle(name, rounds[0]), single: middle(name, rounds[1]), ratio })
-      settings.say(`${name}: ${(ratio * 100).toFixed(0)} % of a single replica's answers per CPU second`)
+      const all = await inTurns(name, sides, work, settings)
+      const rowOf = ([cluster, single]: readonly LoadRow[]): MixRow | undefined =>
+        cluster && single && { name, cluster, single, ratio: paired(single, cluster, 'cpuUs') }
+      rows.push({ ...rowOf(all)!, beside: rowOf(all.slice(2)) })
     }
     return rows
-  } finally {
-    closeLoads([...many, ...one])
-    await stopCluster(cluster)
-    await stopCluster(single)
   }
+  return withSides(settings, [settings.replicas, 1], (n) => ({ ...LARGE, peers: LARGE.peers / n }), measure)
 }
 
 export type BytesRow = {

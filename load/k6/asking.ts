@@ -66,6 +66,7 @@ const durations = [
   new Trend('tracker_announce_duration', true),
   new Trend('tracker_scrape_duration', true),
 ]
+const sent = new Counter('tracker_sent')
 const answered = new Counter('tracker_answered')
 const lost = new Counter('tracker_lost')
 const errors = new Counter('tracker_errors')
@@ -166,6 +167,7 @@ export abstract class Asking {
     const { length } = words
     const { waiting } = this
     let good = 0
+    let bad = 0
     for (let at = 0; at < length; at += RECORD_WORDS) {
       const head = words[at]!
       const action = head & 0xff
@@ -183,7 +185,7 @@ export abstract class Asking {
       if (status === 0) {
         durations[action]!.add(milliseconds)
         good++
-      } else countFailed(status)
+      } else bad += countFailed(status)
       if (odd !== 0) countOdd(odd & 0xffff, odd >>> 16)
       settle?.({
         status: STATUSES[status]!,
@@ -195,6 +197,7 @@ export abstract class Asking {
         completed: words[at + 7]!,
       })
     }
+    if (good + bad > 0) sent.add(good + bad)
     if (good > 0) answered.add(good)
   }
 
@@ -204,6 +207,7 @@ export abstract class Asking {
     const from = at + 2 * RECORD_WORDS
     const count = words[at + 10]!
     for (let i = 0; i < count; i++) trend.add(floats[from + i]!)
+    sent.add(words[at + 2]! + words[at + 3]! + words[at + 4]!)
     if (words[at + 2]! > 0) answered.add(words[at + 2]!)
     if (words[at + 3]! > 0) lost.add(words[at + 3]!)
     if (words[at + 4]! > 0) errors.add(words[at + 4]!)
@@ -241,10 +245,12 @@ function countOdd(again: number, wrong: number): void {
   if (wrong > 0) violations.add(wrong)
 }
 
-function countFailed(status: number): void {
+/** Returns 1 where it was sent. */
+function countFailed(status: number): number {
   if (status === record.LOST) lost.add(1)
   else if (status === record.ERRED) errors.add(1)
   else held.add(1)
+  return status === record.HELD ? 0 : 1
 }
 
 const readBatch = (words: Uint32Array, floats: Float32Array, at: number): Batch => ({

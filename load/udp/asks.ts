@@ -131,10 +131,7 @@ export class Asks {
 
   /** `count` requests of the mix from socket k. */
   sendMix(k: number, work: Work, count: number, now: number): void {
-    if (now - this.idAt[k]! > ID_LIFE_MS) {
-      this.sendConnect(k, now)
-      this.idAt[k] = now - ID_LIFE_MS + ID_RETRY_MS
-    }
+    this.renewId(k, now)
     const [announces, scrapes, connects] = work.mix
     const total = announces + scrapes + connects
     const { flights, io, random } = this
@@ -194,6 +191,7 @@ export class Asks {
 
   /** The next peers of the population from socket k, lost ones last. */
   sendLoading(k: number, window: number, now: number): void {
+    this.renewId(k, now)
     const { flights, io, model, cursor } = this
     const list = this.lists[k]!
     const again = this.again[k]!
@@ -209,6 +207,12 @@ export class Asks {
       this.segmentSlot[segments++] = slot
     }
     this.flushSegments(k, segments)
+  }
+
+  private renewId(k: number, now: number): void {
+    if (now - this.idAt[k]! <= ID_LIFE_MS) return
+    this.sendConnect(k, now)
+    this.idAt[k] = now - ID_LIFE_MS + ID_RETRY_MS
   }
 
   private sendConnect(k: number, now: number): void {

@@ -53,7 +53,7 @@ export class Generator {
   counts = newCounts()
   /** First texts of error answers, for the report. */
   readonly errorTexts = new Map<string, number>()
-  private readonly io: LoadSockets
+  readonly io: LoadSockets
   private readonly asks: Asks
   private readonly flights: InFlight
   private readonly sliceMs: number

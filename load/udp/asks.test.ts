@@ -1,0 +1,23 @@
+// A load keeps its connection IDs fresh whatever it sends: a tracker is silent to an old one.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Asks } from './asks.ts'
+import { CONNECTING } from './in-flight.ts'
+import { buildModel } from './model.ts'
+import { openSources } from './target.ts'
+import { Swarms } from './verify.ts'
+
+test('a preload that takes more than a minute asks for a new connection ID, once', async (t) => {
+  const discard = { address: '127.0.0.1', port: 9, family: 4 } as const
+  const { io, homes } = await openSources(discard, [discard.address], { engine: 'auto', answerBytes: 64 })
+  t.after(() => io.close())
+  const model = buildModel({ torrents: 1, peers: 10, skew: 1, seeders: 0, seed: 1 })
+  const asks = new Asks(io, new Swarms(model, false), homes, 1)
+  asks.adopt(0, 1, 2, 0)
+  const connects = [59_000, 61_000, 61_001].map((nowMs) => {
+    asks.sendLoading(0, 2, nowMs)
+    return asks.flights.kind.filter((kind) => kind === CONNECTING).length
+  })
+  assert.deepEqual(connects, [0, 1, 1])
+})
