@@ -10,7 +10,7 @@ import { desiredObjects, hashed } from './desired/objects.ts'
 import { keySecret, keysOf } from './desired/secret.ts'
 import { claimSpec } from './desired/statefulset.ts'
 import type { Observed } from './model/facts.ts'
-import { labels } from './model/labels.ts'
+import { FINALIZER, labels } from './model/labels.ts'
 import { claimName, configName, jobName } from './model/names.ts'
 import {
   ApiError,
@@ -22,7 +22,7 @@ import {
 } from './model/ports.ts'
 import { settle } from './model/settle.ts'
 import type { Decided, Step } from './model/steps.ts'
-import { FINALIZER, type TrackerBackup, type TrackerCluster } from './model/types.ts'
+import type { TrackerBackup, TrackerCluster } from './model/types.ts'
 import { addressOf, thereIs } from './observe.ts'
 import { memoryOf, type World } from './world.ts'
 

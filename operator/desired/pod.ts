@@ -2,7 +2,7 @@
 // token. The same template for each ordinal; what differs is in the file of the ConfigMap that is named after
 // the pod. Refuses: privileges. Receive buffers are raised on nodes, not by pods.
 
-import { CONFIG_ANNOTATION, identity, labels } from '../model/labels.ts'
+import { ANNOTATIONS, CONFIG_ANNOTATION, identity, labels } from '../model/labels.ts'
 import {
   accountName,
   CONTROL_PORT,
@@ -13,7 +13,7 @@ import {
   REPLICA_TLS_PORT,
 } from '../model/names.ts'
 import type { Settled } from '../model/settle.ts'
-import { ANNOTATIONS, type TrackerCluster } from '../model/types.ts'
+import type { TrackerCluster } from '../model/types.ts'
 import { bytesOf, mebibytes } from '../model/units.ts'
 import { PROCESS_BYTES } from '../model/validate.ts'
 import { certificateFlags, certificateMounts, certificateVolumes } from './certificates.ts'

@@ -17,25 +17,6 @@ export const LIMITS = {
   nameLength: 50,
 } as const
 
-/** Annotations on a TrackerCluster by which people ask for what is not a state to be kept. */
-export const ANNOTATIONS = {
-  /**
-   * `<clusterID> I accept losing what only the lost replicas had`: a cluster without a majority goes on from
-   * a survivor.
-   */
-  recover: 'skep.dev/recover',
-  /** Any new value: the network key made by the operator is replaced, with both keys valid on the way. */
-  rotateKey: 'skep.dev/rotate-key',
-  /** Any new value: all pods are restarted, one by one, leader last. */
-  restart: 'skep.dev/restart',
-  /** The image tag for which the check of version skew is passed over. */
-  allowSkew: 'skep.dev/allow-skew',
-} as const
-
-/** What the annotation `skep.dev/recover` must say behind the cluster ID and a space. */
-export const RECOVER_WORDS = 'I accept losing what only the lost replicas had'
-export const FINALIZER = 'skep.dev/cluster'
-
 export type ObjectMeta = {
   readonly name: string
   readonly namespace: string

@@ -3,8 +3,8 @@
 // until nobody does. Refuses: to rotate a key that people made; they change their Secret's lines in the same
 // three steps.
 
+import { ANNOTATIONS } from '../model/labels.ts'
 import { keyName } from '../model/names.ts'
-import { ANNOTATIONS } from '../model/types.ts'
 import { type Verdict, type View, wait } from './view.ts'
 
 export const keyMissing = (v: View): Verdict | null => {

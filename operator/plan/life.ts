@@ -2,8 +2,8 @@
 // Refuses: to touch anything of a cluster whose ID is not the recorded one, and to create one where there may
 // be one.
 
+import { FINALIZER } from '../model/labels.ts'
 import { ordinalOf } from '../model/names.ts'
-import { FINALIZER } from '../model/types.ts'
 import { bytesOf } from '../model/units.ts'
 import { faultText, validate } from '../model/validate.ts'
 import { clusterIdOf } from './decided.ts'

@@ -3,7 +3,8 @@
 // start and join. Refuses: to begin by itself, with other words than those, for another cluster, or while
 // there is a majority.
 
-import { ANNOTATIONS, RECOVER_WORDS, type Recovery } from '../model/types.ts'
+import { ANNOTATIONS, RECOVER_WORDS } from '../model/labels.ts'
+import type { Recovery } from '../model/types.ts'
 import { majority } from '../model/units.ts'
 import { knownVoters, reachedVoters } from './membership.ts'
 import { cannotStart } from './rollout.ts'

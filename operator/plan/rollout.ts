@@ -3,7 +3,7 @@
 // is silent or is new, and versions that are too far apart.
 
 import type { PodSeen } from '../model/facts.ts'
-import { ANNOTATIONS } from '../model/types.ts'
+import { ANNOTATIONS } from '../model/labels.ts'
 import { aimedAt, heir, memberAt, podOf, spare, type Verdict, type View, voters, wait } from './view.ts'
 
 /** Reasons for which the container has no process: nothing is lost when such a pod goes. */

@@ -34,11 +34,11 @@ import type {
   PodSeen,
   RaftMember,
 } from '../model/facts.ts'
+import { FINALIZER } from '../model/labels.ts'
 import { claimName, ownServiceName, podName } from '../model/names.ts'
 import { settle } from '../model/settle.ts'
 import type { Decided, Plan, Step } from '../model/steps.ts'
 import type { MemberState, TlsMode, TrackerClusterSpec, TrackerClusterStatus } from '../model/types.ts'
-import { FINALIZER } from '../model/types.ts'
 import { durationMs, rfc3339 } from '../model/units.ts'
 
 export const NAME = 't'
