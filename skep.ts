@@ -105,10 +105,7 @@ async function completions(args: string[]): Promise<number> {
 }
 
 async function run(args: string[]): Promise<number> {
-  // In a container that begins as root for the sake of AF_XDP, no command reads or writes anything as root.
-  const user = process.env.XDP_USER
-  if (user !== undefined)
-    (await import('./tracker/udp/xdp/rights.ts')).becomeUser(user, args[0] === 'tracker')
+  if (process.env.XDP_USER) (await import('./tracker/udp/xdp/rights.ts')).becomeUser(args[0] === 'tracker')
   const { version } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
   if (args[1] === '--version' || args[1] === '-V') args = ['--version']
   const program = newCommand('skep', 'A BitTorrent tracker cluster that survives losing a machine.')

@@ -19,11 +19,13 @@ const CAPABILITY_VERSION = 0x20080522
 const RLIMIT_MEMLOCK = 8
 
 /**
- * Containers give capabilities to root alone, and their volumes belong to another user: all threads become
- * that one. With `attaches` this thread keeps the rights for it, and hands CAP_IPC_LOCK on to the next
- * program, since a pod cannot ask for more lockable memory. Throws rather than stay root.
+ * Containers give capabilities to root alone, and their volumes belong to the user that XDP_USER names: all
+ * threads become that one, before any command reads or writes. With `attaches` this thread keeps the rights
+ * for it, and hands CAP_IPC_LOCK on to the next program, since a pod cannot ask for more lockable memory.
+ * Throws rather than stay root.
  */
-export function becomeUser(user: string, attaches: boolean): void {
+export function becomeUser(attaches: boolean): void {
+  const user = process.env.XDP_USER!
   if (process.getuid!() !== 0) return
   prctl(PR_SET_KEEPCAPS, attaches ? 1 : 0, 0, 0, 0)
   try {
