@@ -71,6 +71,14 @@ const service = (name: 'udp' | 'http', port: number): Record<string, Extra> => {
 }
 
 const born = 'has(oldSelf.status) && has(oldSelf.status.clusterID)'
+const interfaceOf = (field: string): Extra => ({
+  pattern: '^[A-Za-z0-9_][A-Za-z0-9_.@-]*$',
+  maxLength: 15,
+  rules: [
+    { rule: "self != 'lo'", message: `spec.${field}.interface: lo reaches nobody but the node itself` },
+  ],
+})
+
 const reserved = Object.keys(RESERVED_OPTIONS)
   .map((name) => `'${name}'`)
   .join(', ')
@@ -121,6 +129,12 @@ const CLUSTER: Record<string, Extra> = {
         message:
           'spec.topologySpread.nodes cannot be Off with spec.hostNetwork: two replicas need the same ports',
         fieldPath: '.topologySpread.nodes',
+      },
+      {
+        rule: 'self.hostNetwork || !has(self.xdp) || !has(self.xdp.interface)',
+        message:
+          "spec.xdp.interface needs spec.hostNetwork: what reaches a pod's own network has passed the node's stack already",
+        fieldPath: '.xdp.interface',
       },
       {
         rule: "!self.multicast.enabled || self.topologySpread.nodes != 'Off'",
@@ -205,15 +219,10 @@ const CLUSTER: Record<string, Extra> = {
   'TrackerCluster.spec.services.http.trustedProxies': { maxItems: 64 },
   'TrackerCluster.spec.services.http.trustedProxies[]': CIDR,
   'TrackerCluster.spec.hostNetwork': { default: false },
+  'TrackerCluster.spec.xdp.interface': interfaceOf('xdp'),
   'TrackerCluster.spec.multicast': { default: {} },
   'TrackerCluster.spec.multicast.enabled': { default: false },
-  'TrackerCluster.spec.multicast.interface': {
-    pattern: '^[A-Za-z0-9_][A-Za-z0-9_.@-]*$',
-    maxLength: 15,
-    rules: [
-      { rule: "self != 'lo'", message: 'spec.multicast.interface: lo reaches nobody but the node itself' },
-    ],
-  },
+  'TrackerCluster.spec.multicast.interface': interfaceOf('multicast'),
   'TrackerCluster.spec.multicast.group': {
     default: '239.192.69.69:5556',
     pattern: '^(22[4-9]|23[0-9])(\\.[0-9]{1,3}){3}:[0-9]{1,5}$',

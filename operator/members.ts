@@ -103,7 +103,7 @@ export const liveMembers = (clients: ControlClients): Members => {
   }
 }
 
-/** Longest sentence taken of a sidecar, characters: it goes into status. */
+/** Longest sentence taken of a sidecar or a replica, characters: it goes into status. */
 const SENTENCE = 300
 
 const sidecarFault = async ({ ip }: MemberAddress): Promise<string> => {
@@ -195,12 +195,20 @@ export const reportOf = (s: StatusResponse): MemberReport => {
     peers: number(table?.peers),
     tableShare: shareOf(table),
     diskFull: disk?.full ?? false,
+    xdpFault: xdpFaultOf(s.warnings),
     certificates: s.certificates.map(({ use, expiresAt, fault }) => ({
       purpose: use === 'replica' ? 'replica-tls' : 'tls',
       expiresMs: Number(expiresAt) * 1000,
       fault,
     })),
   }
+}
+
+/** A replica that was asked for AF_XDP warns either way: of the firewall, or that it is not in force. */
+export const xdpFaultOf = (warnings: readonly string[]): string | null => {
+  const warning = warnings.find((one) => one.includes('--udp-engine xdp'))
+  if (warning === undefined) return null
+  return /is not in force[^:]*: (.+)/.exec(warning)?.[1]?.slice(0, SENTENCE) ?? ''
 }
 
 /** Whichever room is fullest. */

@@ -14,6 +14,7 @@ const CONDITIONS: readonly ConditionType[] = [
   'Stalled',
   'ClientIPPreserved',
   'MulticastReady',
+  'XdpReady',
 ]
 
 export type Metrics = {

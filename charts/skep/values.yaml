@@ -127,6 +127,9 @@ cluster:
     secretName: null
   # -- Whether clients need a ticket: off, optional or required; empty: as `skep ctl settings` has it.
   tickets: null
+  xdp:
+    # -- Network interface of the nodes at which announces are taken by AF_XDP, such as eth0; empty: off. It needs cluster.hostNetwork, and bypasses the nodes' firewall, connection tracking and NetworkPolicies.
+    interface: null
   multicast:
     # -- Let clients on the nodes' link find the cluster and ask it without an address, by a sidecar beside each replica. It takes the nodes' network, and a node for each replica.
     enabled: false

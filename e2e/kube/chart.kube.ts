@@ -426,6 +426,8 @@ describe('by Helm', () => {
     const closed = await notes(...set({ 'cluster.tls.mode': 'required', 'cluster.tickets': 'required' }))
     assert.match(closed, /https:\/\/ADDRESS:8168[\s\S]*ctl tickets add/)
     assert.match(await notes(...set({ 'cluster.multicast.enabled': true })), /skep discover/)
+    const xdp = set({ 'cluster.hostNetwork': true, 'cluster.xdp.interface': 'eth0' })
+    assert.match(await notes(...xdp), /at eth0 bypass their firewall/)
     assert.doesNotMatch(await notes(), /skep discover/)
     assert.match(await notes(), /port-forward service\/skep-http 8168\s+http:\/\/localhost:8168\/app/)
     const paired = { 'cluster.tls.mode': 'optional', 'agents.replicas': 1 }

@@ -106,6 +106,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     ['rich', RICH],
     ['encrypted', { tls: { mode: 'required' }, replicaTls: { mode: 'required' } }],
     ['multicast', { multicast: { enabled: true, interface: 'eth1' } }],
+    ['xdp', { hostNetwork: true, xdp: { interface: 'eth1' } }],
     ['host', { hostNetwork: true, topologySpread: { nodes: 'Required', zones: 'Required' } }],
   ] as const)
     test(`${name}: all is made in a pass, is as wished afterwards, and is not written again`, async () => {

@@ -349,6 +349,19 @@ spec:
                   description: "Pods use their node's network, one a node: no address translation at all. Default false."
                   type: boolean
                   default: false
+                xdp:
+                  description: More answers a core by AF_XDP, past the nodes' firewall, connection tracking and NetworkPolicies.
+                  type: object
+                  properties:
+                    interface:
+                      description: "Network interface of the nodes at which announces are taken, such as eth0. It needs hostNetwork,
+                        and containers begin as root for it. Default: none, and ordinary sockets answer."
+                      type: string
+                      pattern: ^[A-Za-z0-9_][A-Za-z0-9_.@-]*$
+                      maxLength: 15
+                      x-kubernetes-validations:
+                        - rule: self != 'lo'
+                          message: "spec.xdp.interface: lo reaches nobody but the node itself"
                 multicast:
                   description: The cluster is found and asked by multicast on the nodes' link, without an address.
                   type: object
@@ -544,10 +557,10 @@ spec:
                   x-kubernetes-validations:
                     - rule: self.all(name, name.matches('^[a-z][a-z0-9-]*$'))
                       message: "spec.options: names are written as in skep tracker --help, without the dashes in front"
-                    - rule: "!self.exists(name, name in ['name', 'id', 'host', 'udp-port', 'http-port', 'health-port',
-                        'control-host', 'control-port', 'initial-members', 'join', 'peers-file',
-                        'replica-port', 'replica-host', 'replica-address', 'learner', 'max-voters',
-                        'prefer-highest', 'keepalive', 'missed', 'consistency', 'data-dir',
+                    - rule: "!self.exists(name, name in ['name', 'id', 'host', 'udp-port', 'udp-interface', 'http-port',
+                        'health-port', 'control-host', 'control-port', 'initial-members', 'join',
+                        'peers-file', 'replica-port', 'replica-host', 'replica-address', 'learner',
+                        'max-voters', 'prefer-highest', 'keepalive', 'missed', 'consistency', 'data-dir',
                         'network-key-file', 'purge-on-stop', 'memory', 'allow-private', 'tickets',
                         'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts', 'replica-tls',
                         'replica-tls-port', 'replica-tls-cert', 'replica-tls-key', 'replica-tls-ca',
@@ -818,6 +831,10 @@ spec:
                 - rule: "!self.hostNetwork || self.topologySpread.nodes != 'Off'"
                   message: "spec.topologySpread.nodes cannot be Off with spec.hostNetwork: two replicas need the same ports"
                   fieldPath: .topologySpread.nodes
+                - rule: self.hostNetwork || !has(self.xdp) || !has(self.xdp.interface)
+                  message: "spec.xdp.interface needs spec.hostNetwork: what reaches a pod's own network has passed the node's
+                    stack already"
+                  fieldPath: .xdp.interface
                 - rule: "!self.multicast.enabled || self.topologySpread.nodes != 'Off'"
                   message: "spec.topologySpread.nodes cannot be Off with spec.multicast: two replicas need the same ports"
                   fieldPath: .topologySpread.nodes

@@ -1,6 +1,6 @@
 // The pod of a replica: non-root, nothing writable but its volume and a small /tmp, no capability, no API
 // token. The same template for each ordinal; what differs is in the file of the ConfigMap that is named after
-// the pod. Refuses: privileges. Receive buffers are raised on nodes, not by pods.
+// the pod. Refuses: privileges but those of xdp.ts. Receive buffers are raised on nodes, not by pods.
 
 import { ANNOTATIONS, CONFIG_ANNOTATION, identity, labels } from '../model/labels.ts'
 import {
@@ -18,6 +18,7 @@ import { bytesOf, mebibytes } from '../model/units.ts'
 import { PROCESS_BYTES } from '../model/validate.ts'
 import { certificateFlags, certificateMounts, certificateVolumes } from './certificates.ts'
 import { CONFIG_FOLDER, configHash, DATA_FOLDER, hasHealthPort, KEY_FOLDER, ports } from './config.ts'
+import { xdpAdditions } from './xdp.ts'
 
 /** Of the image; numbers, so that Kubernetes itself can check that it is not root. */
 export const USER = 10001
@@ -101,12 +102,13 @@ export const podTemplate = (resource: TrackerCluster, s: Settled, sidecars: read
 
 const container = (s: Settled): object => {
   const { udp, http } = ports(s)
+  const xdp = xdpAdditions(s, USER)
   return {
     name: 'tracker',
     image: imageOf(s),
     imagePullPolicy: s.image.pullPolicy,
-    args: ['tracker', '--config', `${CONFIG_FOLDER}/$(POD_NAME).json`, ...certificateFlags(s)],
-    env: [{ name: 'POD_NAME', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } }],
+    args: ['tracker', '--config', `${CONFIG_FOLDER}/$(POD_NAME).json`, ...certificateFlags(s), ...xdp.flags],
+    env: [{ name: 'POD_NAME', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } }, ...xdp.env],
     ports: [
       { name: 'udp', containerPort: udp, protocol: 'UDP' },
       { name: 'http', containerPort: http, protocol: 'TCP' },
@@ -118,7 +120,7 @@ const container = (s: Settled): object => {
       { name: 'control', containerPort: CONTROL_PORT, protocol: 'TCP' },
     ],
     resources: resources(s),
-    securityContext: CONTAINER_SECURITY,
+    securityContext: { ...CONTAINER_SECURITY, ...xdp.security },
     // Alive also while it waits for its cluster: a pod that waits must not be killed. A log that is read
     // takes its time. Asked at a port of their own, which no flood of HTTP can keep waiting.
     startupProbe: probe(s, '/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),

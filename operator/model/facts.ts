@@ -241,6 +241,8 @@ export type MemberReport = {
   /** Of the table's room in use, 0 to 1. */
   readonly tableShare: number
   readonly diskFull: boolean
+  /** Why AF_XDP is not in force; '' : it is; null: it says nothing of it. */
+  readonly xdpFault: string | null
   readonly certificates: readonly CertificateReport[]
 }
 

@@ -31,6 +31,7 @@ export type Settled = Required<
     | 'replicas'
     | 'maxVoters'
     | 'hostNetwork'
+    | 'xdp'
     | 'consistency'
     | 'keepalive'
     | 'missed'
@@ -84,6 +85,7 @@ export const settle = (spec: TrackerClusterSpec, version: string): Settled => ({
   replicas: spec.replicas ?? 3,
   maxVoters: spec.maxVoters ?? 5,
   hostNetwork: spec.hostNetwork ?? false,
+  xdp: spec.xdp ?? {},
   consistency: spec.consistency ?? 'committed',
   keepalive: spec.keepalive ?? '1s',
   missed: spec.missed ?? 2,
@@ -136,10 +138,11 @@ export const settle = (spec: TrackerClusterSpec, version: string): Settled => ({
  */
 export const carriedOut = (
   wished: Settled,
-  { multicast, tls, replicaTls, replicaSecret }: Decided,
+  { multicast, xdp, tls, replicaTls, replicaSecret }: Decided,
 ): Settled => {
   const s = {
     ...wished,
+    xdp: xdp ? wished.xdp : {},
     tls: { ...wished.tls, mode: tls },
     replicaTls: {
       mode: replicaTls,

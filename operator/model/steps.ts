@@ -20,6 +20,8 @@ export type Decided = {
   readonly targets: readonly number[]
   /** Replicas have their sidecars: it is wished for, and can work. */
   readonly multicast: boolean
+  /** Replicas answer by AF_XDP: it is wished for, and their image has it. */
+  readonly xdp: boolean
   /** As wished for, once there is a certificate. */
   readonly tls: TlsMode
   /** One step at a time towards what is wished for. */

@@ -68,6 +68,8 @@ export type TrackerClusterSpec = {
   }
   /** Pods use their node's network, one a node: no address translation at all. Default false. */
   readonly hostNetwork?: boolean
+  /** More answers a core by AF_XDP, past the nodes' firewall, connection tracking and NetworkPolicies. */
+  readonly xdp?: Xdp
   /** The cluster is found and asked by multicast on the nodes' link, without an address. */
   readonly multicast?: Multicast
   /** The secret from which all traffic between replicas is encrypted. Default: made by the operator. */
@@ -199,6 +201,14 @@ export type PerReplica = {
   readonly annotations?: Readonly<Record<string, string>>
 }
 
+export type Xdp = {
+  /**
+   * Network interface of the nodes at which announces are taken, such as eth0. It needs hostNetwork, and
+   * containers begin as root for it. Default: none, and ordinary sockets answer.
+   */
+  readonly interface?: string
+}
+
 export type Multicast = {
   /** A sidecar beside each replica, which takes hostNetwork and a node for each replica. Default false. */
   readonly enabled?: boolean
@@ -324,6 +334,7 @@ export type ConditionType =
   | 'ClientIPPreserved'
   | 'MulticastReady'
   | 'CertificatesReady'
+  | 'XdpReady'
 
 export type Condition = {
   readonly type: string

@@ -16,6 +16,7 @@ export const RESERVED_OPTIONS: Readonly<Record<string, string>> = {
   id: '',
   host: '',
   'udp-port': 'spec.services.udp.port',
+  'udp-interface': 'spec.xdp.interface',
   'http-port': 'spec.services.http.port',
   'health-port': '',
   'control-host': '',
@@ -70,6 +71,7 @@ export const validate = (resource: TrackerCluster): readonly Fault[] => {
   sizes(s, say)
   timesAndRoom(s, say)
   services(s, say)
+  xdp(s, say)
   multicast(s, say)
   certificates(s, say)
   options(s, say)
@@ -180,14 +182,31 @@ const services = (s: Settled, say: Say): void => {
 /** Names of interfaces have at most 15 characters in Linux. */
 const INTERFACE = /^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,14}$/
 
-const multicast = ({ multicast: m, services: { udp }, topologySpread, options }: Settled, say: Say): void => {
-  const { interface: name, group } = m
+const interfaceName = (say: Say, path: string, name: string | undefined): void => {
   if (name !== undefined && !INTERFACE.test(name))
     say(
-      'spec.multicast.interface',
+      path,
       `"${name}" cannot be the name of a network interface: at most 15 characters, such as eth0; ip -br link lists them on a node`,
     )
-  if (name === 'lo') say('spec.multicast.interface', 'lo reaches nobody but the node itself')
+  if (name === 'lo') say(path, 'lo reaches nobody but the node itself')
+}
+
+const xdp = ({ xdp: { interface: name }, hostNetwork, options }: Settled, say: Say): void => {
+  interfaceName(say, 'spec.xdp.interface', name)
+  if (name !== undefined && !hostNetwork)
+    say(
+      'spec.xdp.interface',
+      "needs spec.hostNetwork: what reaches a pod's own network has passed the node's stack already",
+    )
+  const engine = options['udp-engine']
+  if (engine === 'xdp') say('spec.options.udp-engine', 'xdp is set by the operator: use spec.xdp.interface')
+  else if (engine !== undefined && name !== undefined)
+    say('spec.options.udp-engine', 'names another engine than spec.xdp does: leave it out')
+}
+
+const multicast = ({ multicast: m, services: { udp }, topologySpread, options }: Settled, say: Say): void => {
+  const { interface: name, group } = m
+  interfaceName(say, 'spec.multicast.interface', name)
   const port = groupPort(group)
   if (port === null)
     say(

@@ -2,7 +2,7 @@
 // Refuses: to compare tags that begin with no version; those are taken for newer ones.
 
 /** Versions whose image is the first to have something. */
-export const FIRST = { multicast: [0, 3, 0], tls: [0, 4, 0] } as const
+export const FIRST = { multicast: [0, 3, 0], tls: [0, 4, 0], xdp: [0, 5, 0] } as const
 
 type Version = readonly number[]
 

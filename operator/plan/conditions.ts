@@ -22,6 +22,7 @@ import {
   type View,
   voters,
 } from './view.ts'
+import { xdpReady } from './xdp.ts'
 
 /** The same wait, or the same step so often, is Stalled. */
 const STALLED_AFTER_MS = 600_000
@@ -55,6 +56,7 @@ export const conditionsOf = (v: View, verdict: Verdict, settled: boolean, repeat
     ClientIPPreserved: clientIPPreserved(v),
     MulticastReady: multicastReady(v),
     CertificatesReady: certificatesReady(v),
+    XdpReady: xdpReady(v),
   }
   return Object.entries(all).flatMap(([type, s]) => (s === null ? [] : merged(v, type, s)))
 }

@@ -9,6 +9,7 @@ import type { Decided } from '../model/steps.ts'
 import type { TrackerClusterSpec } from '../model/types.ts'
 import { mayBegin, tlsDecided } from './certificates.ts'
 import { multicastDecided } from './multicast.ts'
+import { xdpDecided } from './xdp.ts'
 
 /** All that was ever written or said about which cluster this is; `drift` is not looked at. */
 type Seen = Omit<Observed, 'drift'>
@@ -39,6 +40,7 @@ export const decide = (seen: Seen): Decided => {
     size,
     targets: targets(seen),
     multicast: multicastDecided(seen),
+    xdp: xdpDecided(seen),
     ...tlsDecided(seen),
     startPods: startPods(seen) && mayBegin(seen),
   }

@@ -160,7 +160,7 @@ const sight = (v: View): unknown => [
   v.members.map((m) => [m.id, m.voter, m.alive, m.caughtUp]),
 ]
 
-const GOOD_WHEN_TRUE = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady)$/
+const GOOD_WHEN_TRUE = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady|XdpReady)$/
 
 const eventsOf = (
   v: View,

@@ -240,7 +240,7 @@ const reportOf = (
   const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
   for (const { key } of flags)
     if (
-      !/^(joining|removed|cluster|term|leads|changing|age|keys|commit|last|notready|drains|voters|id)$/.test(
+      !/^(joining|removed|cluster|term|leads|changing|age|keys|commit|last|notready|drains|voters|id|xdp)$/.test(
         key,
       )
     )
@@ -285,6 +285,7 @@ const reportOf = (
     peers: 100,
     tableShare: Number(lines.get('table') ?? 0),
     diskFull: false,
+    xdpFault: of('xdp') ?? null,
   }
 }
 
@@ -481,7 +482,7 @@ const stepText = (step: Step): string => {
       const d = v as Decided
       const lead = d.targets.length === 0 ? '' : ` targets=${d.targets.join(',')}`
       const modes = (['tls', 'replicaTls'] as const).flatMap((m) => (d[m] === 'off' ? [] : `${m}=${d[m]}`))
-      const more = [lead, ...(d.multicast ? ['multicast'] : []), ...modes].join(' ')
+      const more = [lead, ...(['multicast', 'xdp'] as const).filter((m) => d[m]), ...modes].join(' ')
       return `birth=${d.birth} size=${d.size}${kind === 'apply' ? ` replicas=${d.replicas}` : ''}${more}`
     }
     if (key === 'objects')

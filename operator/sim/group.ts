@@ -403,6 +403,7 @@ export class Group {
       peers: 0,
       tableShare: 0,
       diskFull: false,
+      xdpFault: null,
     }
   }
 
