@@ -18,6 +18,7 @@ import { autoscale, create, scale } from './scenarios/life.ts'
 import { multicast } from './scenarios/multicast.ts'
 import { page } from './scenarios/page.ts'
 import { rollback, rollout, upgrade } from './scenarios/upgrade.ts'
+import { xdp } from './scenarios/xdp.ts'
 import { openTarget, type Target } from './target.ts'
 import { type EventRow, patiently, type Scenario, setPatience, type World, whole } from './world.ts'
 
@@ -42,6 +43,7 @@ const SCENARIOS: readonly Scenario[] = [
     scale,
     rollout,
     multicast,
+    xdp,
     release,
     disk,
     two,
