@@ -36,7 +36,7 @@ export const xdp: Scenario = {
   what: "replicas answer by AF_XDP, past their nodes' firewalls and not as root; turned on and off by the chart",
   usual: false,
   lab: true,
-  minutes: 8,
+  minutes: 10,
   async run(world) {
     const before = await memberIds(world)
     await turn(world, true)
