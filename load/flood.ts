@@ -14,7 +14,7 @@ import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command
 import { parseOr } from '@skep/cli/complain.ts'
 import { type Contender, ECHO, findContenders, OURS, type Running } from './bench/contenders.ts'
 import { canPin, PINNED, pin } from './bench/pin.ts'
-import { cpuMicroseconds } from './bench/process-cost.ts'
+import { cpuMicroseconds, stolenMs } from './bench/process-cost.ts'
 import { fixed, short, table } from './bench/table.ts'
 import { WANTED } from './flood/asking.ts'
 import { Attack, attackByHttp, KINDS, type Kind } from './flood/attack.ts'
@@ -33,6 +33,9 @@ const CONNECT_MS = 20_000
 /** Goals: unanswered at most, and p99 over its undisturbed value. */
 const UNANSWERED_MOST = 0.001
 const P99_TIMES = 3
+/** Where the host takes more of a virtual machine's time, p99 is the host's: so often a row is measured. */
+const STOLEN_MOST = 0.02
+const TRIES = 2
 
 type Options = {
   seconds: number
@@ -75,6 +78,10 @@ type Row = {
   readonly joins: readonly [number, number]
   readonly cores: number
   readonly floodRate: number
+  /** Share of the time that the host took away, without or with the flood: the larger one. */
+  readonly stolen: number
+  /** That was too much, and the next row is the same once more. */
+  readonly again: boolean
 }
 
 /** Honest and flood at their rates for so long; then the last answers get their time. */
@@ -125,6 +132,37 @@ async function flood(
   return { elapsedMs, flooded: await http.stop() }
 }
 
+/** Honest clients alone, then in the flood. */
+async function rowOf(
+  running: Running,
+  honest: Honest,
+  attack: Attack,
+  kind: Kind,
+  rate: number,
+  milliseconds: number,
+): Promise<Omit<Row, 'again'>> {
+  await honest.connect(CONNECT_MS)
+  attack.connect(5000)
+  honest.reset()
+  const stolenBefore = stolenMs()
+  await play(honest, rate, QUIET_MS, () => {}, 0)
+  const quiet = [honest.known.quantile(0.99), honest.joins.quantile(0.99)] as const
+  honest.reset()
+  const [cpu, stolenBetween] = [cpuMicroseconds([running.server.pid]), stolenMs()]
+  const { elapsedMs, flooded } = await flood(running, honest, attack, kind, rate, milliseconds)
+  return {
+    name: running.name,
+    kind,
+    honest: honest.sent,
+    unanswered: 1 - honest.answered / honest.sent,
+    known: [quiet[0], honest.known.quantile(0.99)],
+    joins: [quiet[1], honest.joins.quantile(0.99)],
+    cores: (cpuMicroseconds([running.server.pid]) - cpu) / 1000 / elapsedMs,
+    floodRate: (flooded / elapsedMs) * 1000,
+    stolen: Math.max((stolenBetween - stolenBefore) / QUIET_MS, (stolenMs() - stolenBetween) / elapsedMs),
+  }
+}
+
 async function visit(running: Running, model: Model, options: Options, say: (line: string) => void) {
   const honest = new Honest(running.port, model, options.seed)
   const attack = new Attack(running.port, model, options.seed + 1)
@@ -146,28 +184,14 @@ async function visit(running: Running, model: Model, options: Options, say: (lin
     )
     for (const kind of options.kinds) {
       if (kind === 'http' && !speaksHttp) continue
-      await honest.connect(CONNECT_MS)
-      attack.connect(5000)
-      honest.reset()
-      await play(honest, rate, QUIET_MS, () => {}, 0)
-      const quiet = [honest.known.quantile(0.99), honest.joins.quantile(0.99)] as const
-      honest.reset()
-      const cpu = cpuMicroseconds([running.server.pid])
-      const ms = 1000 * Math.max(options.seconds, options.announces / rate)
-      const { elapsedMs, flooded } = await flood(running, honest, attack, kind, rate, ms)
-      const row: Row = {
-        name: running.name,
-        kind,
-        honest: honest.sent,
-        unanswered: 1 - honest.answered / honest.sent,
-        known: [quiet[0], honest.known.quantile(0.99)],
-        joins: [quiet[1], honest.joins.quantile(0.99)],
-        cores: (cpuMicroseconds([running.server.pid]) - cpu) / 1000 / elapsedMs,
-        floodRate: (flooded / elapsedMs) * 1000,
+      const ms = 1000 * Math.max(options.seconds, options.announces / rate) + 10
+      for (let tries = 1; ; tries++) {
+        const row = await rowOf(running, honest, attack, kind, rate, ms)
+        rows.push({ ...row, again: row.stolen > STOLEN_MOST && tries < TRIES })
+        say(cells(rows.at(-1)!).join('  '))
+        await sleep(1000)
+        if (!rows.at(-1)!.again) break
       }
-      rows.push(row)
-      say(cells(row).join('  '))
-      await sleep(1000)
     }
     return rows
   }
@@ -193,7 +217,8 @@ const cells = (row: Row): string[] => [
   ...[row.known, row.joins].map(([quiet, flooded]) => `${fixed(quiet, 1)} -> ${fixed(flooded, 1)}`),
   fixed(times(row), 1),
   fixed(row.cores, 2),
-  reached(row) ? 'yes' : 'no',
+  `${fixed(row.stolen * 100, 1)} %`,
+  row.again ? 'again' : reached(row) ? 'yes' : 'no',
 ]
 
 const HEAD = [
@@ -206,6 +231,7 @@ const HEAD = [
   'joins p99 ms',
   'times',
   'cores',
+  'stolen',
   'goal',
 ]
 
@@ -238,7 +264,7 @@ async function run(options: Options): Promise<number> {
   process.stdout.write(`${machine()}\n${text}\n`)
   const result = { title: 'Honest clients in a flood', command: typed('bench:flood'), text, raw: rows }
   if (options.save === true) say(`kept in ${saveResult('flood', result)}`)
-  return rows.every((row) => row.name !== OURS || reached(row)) ? 0 : 1
+  return rows.every((row) => row.name !== OURS || row.again || reached(row)) ? 0 : 1
 }
 
 async function main(args: string[]): Promise<number> {

@@ -72,3 +72,6 @@ export function processSeconds(pid: number): number {
 /** Resident memory that no file stands behind. */
 export const anonymousBytes = (pid: number): number =>
   Number(/RssAnon:\s+(\d+)/.exec(read(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
+
+/** Milliseconds in which the host of a virtual machine gave its cores to others, all cores together. */
+export const stolenMs = (): number => (Number(read('/proc/stat').split(/\s+/)[8] ?? 0) * 1000) / TICKS

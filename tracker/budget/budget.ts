@@ -13,6 +13,10 @@ export const HELD_SECONDS = 300
 export const LOOK_MS = 20
 /** Longer than this between two looks: nothing was scarce, milliseconds. */
 const IDLE_MS = 1000
+/** After `press`, milliseconds. */
+const PRESSED_MS = 2000
+/** Level of an address that is left without an answer then: some ten changes a second. */
+const HEAVY = 64
 /** Nobody is held to less than this, and to nothing at `FREE`. */
 const LEAST = 16
 const FREE = 2 ** 30
@@ -73,6 +77,9 @@ export class Budget {
   private readonly inSwarms: Levels
   private readonly torrents: Levels
   private lookedMs = -LOOK_MS
+  /** The address that asked last asks for much itself. */
+  private heavy = false
+  private pressedMs = Number.NEGATIVE_INFINITY
   /** Cost that can be had between two looks, as far as is known, and the most that it is ever taken for. */
   private room: number
   private readonly most: number
@@ -105,6 +112,16 @@ export class Budget {
   /** Is anybody held to an allowance now? */
   get scarce(): boolean {
     return this.allowance !== FREE
+  }
+
+  /** Others queue behind a flood: for a while its addresses are not worth an answer. */
+  press(): void {
+    this.pressedMs = this.lookedMs
+  }
+
+  /** After `grants` has said no: is it one of those? Not who only wants a torrent that others flood. */
+  get silenced(): boolean {
+    return this.heavy && this.lookedMs - this.pressedMs < PRESSED_MS
   }
 
   /**
@@ -179,6 +196,8 @@ export class Budget {
   grants(a0: number, a1: number, v6: boolean, torrent: number, cost: number): boolean {
     const who = v6 ? this.mix(a0, a1) : a0
     const address = this.addresses.charge(who, cost)
+    const bursts = this.bursts.charge(who, cost) > BURST * this.unit
+    this.heavy = bursts || address > HEAVY * this.unit
     // In network order the first bytes are the low ones.
     const network = this.networks.charge(v6 ? this.mix(a0, a1 & 0xffff) : a0 & 0xffffff, cost)
     const swarm = torrent === 0 ? 0 : this.torrents.charge(torrent, cost)
@@ -188,7 +207,6 @@ export class Budget {
     }
     const level = Math.max(address, network >> NETWORK_SHIFT, swarm >> TORRENT_SHIFT)
     this.lately[stepOf(level)]! += cost
-    const bursts = this.bursts.charge(who, cost) > BURST * this.unit
     if (level > this.allowance || (bursts && this.crowded)) {
       this.refused++
       return false

@@ -6,7 +6,7 @@
 /** Least datagrams a millisecond for which resting pays. */
 const LEAST_RATE = 4
 /** Least share of time asleep, without any rest: a busy worker gathers by being busy. */
-const LEAST_IDLE = 0.4
+const LEAST_IDLE = 0.15
 /** Arrivals are measured without resting for this long, milliseconds... */
 const PROBE_MS = 10
 /** ...and with it for this long before the next look. */

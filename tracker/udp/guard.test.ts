@@ -85,3 +85,26 @@ for (const family of [4, 6] as const)
     guard.look(nowMs + 30_000)
     assert.equal(guard.active, false)
   })
+
+test('a flood of joins is answered until others queue behind it; who wants the same torrent always is', () => {
+  const { guard } = world(4)
+  const budget = guard.changes!
+  const [FLOOD, TORRENT] = [20, 5]
+  let nowMs = 1000
+  /** Whether the flood and a newcomer, both held, are left without an answer after so long. */
+  const silenced = (ms: number, queuedBytes: number): boolean[] => {
+    for (const end = nowMs + ms; nowMs < end; nowMs++) {
+      budget.look(nowMs, 0)
+      guard.filled({ queuedBytes: () => queuedBytes })
+      for (let i = 0; i < 100; i++)
+        budget.grants(FLOOD | (((nowMs * 100 + i) % 1000) << 8), 0, false, TORRENT, 1)
+    }
+    return [FLOOD, 30 | (nowMs << 8)].map((address) => {
+      assert.equal(budget.grants(address, 0, false, TORRENT, 1), false)
+      return budget.silenced
+    })
+  }
+  assert.deepEqual(silenced(1000, 200_000), [false, false])
+  assert.deepEqual(silenced(100, 1_000_000), [true, false])
+  assert.deepEqual(silenced(3000, 0), [false, false])
+})

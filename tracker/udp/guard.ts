@@ -8,12 +8,15 @@ import { DeniedNetworks } from '../swarm/networks.ts'
 import type { Store } from '../swarm/store.ts'
 import { type Counts, DENIED_NETWORK, OVER_BUDGET } from './counters.ts'
 import { ADDRESS_WORDS, type Inbox } from './slots.ts'
+import type { UdpSocket } from './socket.ts'
 import { ANNOUNCE } from './words.ts'
 
 /** Senders are watched for so long after the last time, milliseconds. */
 const WATCH_MS = 20_000
 /** Bytes of requests, in 32s: sixteen times these an address has free, some twenty announces in seconds. */
 const UNIT = 5
+/** Of a receive buffer: some hundred datagrams. */
+const QUEUED_MOST_BYTES = 512 * 1024
 /** Length of a datagram that was dropped: the packet's code passes it over. */
 const DROPPED = -1
 /** Word 2 of an IPv4-mapped address. */
@@ -57,6 +60,12 @@ export class Guard {
     this.talkers.look(nowMs)
     this.denied.refresh()
     if (this.denied.any) this.active = true
+  }
+
+  /** A batch was full. In a flood of changes a few more like it are too long a wait for everybody else. */
+  filled(socket: Pick<UdpSocket, 'queuedBytes'>): void {
+    if (this.changes?.scarce === true && (socket.queuedBytes?.() ?? 0) > QUEUED_MOST_BYTES)
+      this.changes.press()
   }
 
   /** More comes by a socket than this worker reads. */

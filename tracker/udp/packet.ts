@@ -30,6 +30,7 @@ import {
   LATE,
   MALFORMED,
   NOT_STORED,
+  OVER_BUDGET,
   PARKED,
   PARKED_FULL,
   PRIVATE_ANNOUNCES,
@@ -318,6 +319,7 @@ export class Packets {
       if (what === BUSY && !this.insists) return this.postpone()
       if (port !== 0 && this.mayChange(a0, a1, v6, words[w + 5]!))
         return this.park(inbox, i, outbox, socket, transaction, want, families)
+      if (port !== 0 && this.budget!.silenced) return 0
       // Who has no port cannot be a peer, but may know who is; and so may who asks too much.
       if (!this.announcer.answer(ring, at, want, families, outbox.halves, o * 2 + 10)) return 0
       if (port !== 0) return this.head(outbox, o, transaction, HELD_SECONDS)
@@ -338,7 +340,7 @@ export class Packets {
 
   private mayChange(a0: number, a1: number, v6: boolean, torrent: number): boolean {
     if (this.budget === null || this.budget.grants(a0, a1, v6, torrent, 1)) return true
-    this.counts[NOT_STORED]!++
+    this.counts[this.budget.silenced ? OVER_BUDGET : NOT_STORED]!++
     return false
   }
 

@@ -236,6 +236,7 @@ export class Turn {
     place.full = n === socket.inbox.slots || socket.moreWaits === true ? place.full + 1 : 0
     const { guard } = this.parts
     if (guard !== undefined) {
+      if (place.full > 0) guard.filled(socket)
       if (place.full > place.fullMost) guard.fellBehind(this.nowMs)
       if (guard.active) guard.drop(socket.inbox, n)
       guard.note(socket.inbox, n)
