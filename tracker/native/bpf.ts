@@ -4,14 +4,18 @@
 import { addressOf, errorName, pin, putAddress, syscall4 } from './libc.ts'
 
 const SYS_BPF = process.arch === 'x64' ? 321 : 280
-const [MAP_CREATE, MAP_UPDATE, MAP_DELETE, PROG_LOAD, LINK_CREATE] = [0, 2, 3, 5, 28]
+const [MAP_CREATE, MAP_LOOKUP, MAP_UPDATE, MAP_DELETE, PROG_LOAD, LINK_CREATE] = [0, 1, 2, 3, 5, 28]
 const PROG_TYPE_XDP = 6
 const ATTACH_XDP = 37
 /** Of union bpf_attr, as far as we fill it. */
 const ATTRIBUTE_BYTES = 160
 const LOG_BYTES = 65_536
+/** A trie is only to be had with this flag. */
+const NO_PREALLOC = 1
 
 export const HASH = 1
+export const ARRAY = 2
+export const LPM_TRIE = 11
 export const XSKMAP = 17
 
 /** `code`: errno's name, such as EPERM; `step`: which call. */
@@ -37,11 +41,20 @@ function bpf(step: string, command: number, fill: (words: Int32Array) => void): 
 
 /** Returns its descriptor. */
 export const createMap = (type: number, keyBytes: number, valueBytes: number, most: number): number =>
-  bpf('a map', MAP_CREATE, (words) => words.set([type, keyBytes, valueBytes, most]))
+  bpf('a map', MAP_CREATE, (words) =>
+    words.set([type, keyBytes, valueBytes, most, type === LPM_TRIE ? NO_PREALLOC : 0]),
+  )
+
+export const setEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
+  entry(MAP_UPDATE, map, key, value)
+
+/** `value` is as long as those of the map. */
+export const readEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
+  entry(MAP_LOOKUP, map, key, value)
 
 /** Key and value live until this returns. */
-export function setEntry(map: number, key: ArrayBufferView, value: ArrayBufferView): void {
-  bpf('an entry of a map', MAP_UPDATE, (words) => {
+function entry(command: number, map: number, key: ArrayBufferView, value: ArrayBufferView): void {
+  bpf('an entry of a map', command, (words) => {
     words[0] = map
     putAddress(words, 2, addressOf(key))
     putAddress(words, 4, addressOf(value))

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
-import { chownSync, readdirSync, readFileSync } from 'node:fs'
+import { chownSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { hash20, TestClient } from '../udp/client.case.ts'
@@ -40,10 +40,13 @@ for (const [who, uid] of [
   }, async (t) => {
     const dataDir = folder(t)
     chownSync(dataDir, uid, uid)
+    const networks = join(dataDir, 'networks')
+    writeFileSync(networks, `${ENDS.othersNetwork}\n`)
     const caps = `-all,${RIGHTS.map((right) => `+${right}`).join()}`
     const words = [
       ...['tracker', ...LOCAL.slice(1), '--host=0.0.0.0', `--udp-port=${PORT}`, '--allow-private=on'],
       ...[`--data-dir=${join(dataDir, 'data')}`, '--udp-engine=xdp', `--udp-interface=${CABLE}`],
+      `--deny-networks=${networks}`,
     ]
     const running = await atServer!(async () =>
       uid === 0
@@ -83,6 +86,16 @@ for (const [who, uid] of [
     assert.equal(Number(await throughKernel()), before + 1, 'the firewall decides who may connect')
     assert.equal((await client.announce({ infoHash: hash20(1) })).kind, 'announce')
     assert.equal(Number(await throughKernel()), before + 1, 'the kernel has not seen the announce')
+
+    // The list reaches the program without any right: from then on the kernel sees one of two connects.
+    const denied = await TestClient.open(ENDS.server, PORT, ENDS.other)
+    t.after(() => denied.close())
+    for (let seen = 2; seen > 1; ) {
+      const earlier = Number(await throughKernel())
+      denied.sendRaw(new Uint8Array(16))
+      await client.connect()
+      seen = Number(await throughKernel()) - earlier
+    }
     running.child.kill('SIGKILL')
     await running.ended
     assert.equal(attached(), false)

@@ -23,6 +23,9 @@ export const networksState = ({ control }: Store) => ({
   revision: control[REVISION]! >>> 0,
 })
 
+/** Changes whenever the list does; odd while it is being written. */
+export const networksSequence = ({ control }: Store): number => Atomics.load(control, SEQUENCE)
+
 /** 20 bytes each, sorted. */
 export function deniedNetworks(store: Store): Uint8Array[] {
   for (;;) {

@@ -105,9 +105,9 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   if (producers.some(({ eventFd }) => eventFd >= 0 !== native))
     throw new RangeError('producers of UDP workers have an eventfd exactly if sockets are native')
   const { xdp = null } = options
-  const letGo = xdp === null ? null : (await import('./xdp/addresses.ts')).hold(xdp, hosts)
+  const held = xdp === null ? null : (await import('./xdp/hold.ts')).hold(xdp, hosts, options.buffers)
   const port = await freePort(hosts, options.port).catch((error) => {
-    letGo?.()
+    held?.letGo()
     throw error
   })
   const stopBuffer = new SharedArrayBuffer(4)
@@ -121,7 +121,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     Atomics.store(new Int32Array(stopBuffer), 0, 1)
     for (const { orders } of running) wake(orders.producer)
     await Promise.all(running.map(({ ended }) => ended))
-    letGo?.()
+    held?.letGo()
   }
   const failed = Promise.race(
     running.map(async ({ ended, orders }) => {
@@ -148,7 +148,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     ports: { udp: port, proxiedUdp: news[0]!.proxiedPort },
     native,
     receiveBufferBytes: news[0]!.receiveBufferBytes,
-    counters: () => sumCounters(counts),
+    counters: () => withDenied(sumCounters(counts), held?.dropped() ?? 0),
     xdp: {
       queues: news.reduce((sum, { xdp }) => sum + xdp.queues, 0),
       faults: news.flatMap(({ xdp }) => (xdp.fault === '' ? [] : [xdp.fault])),
@@ -159,6 +159,13 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     failed,
   }
 }
+
+/** What the program at the interface has dropped counts as it would have in a worker. */
+const withDenied = (sums: Record<UdpCounter, number>, dropped: number): Record<UdpCounter, number> => ({
+  ...sums,
+  received: sums.received + dropped,
+  deniedNetwork: sums.deniedNetwork + dropped,
+})
 
 type Shared = {
   readonly port: number

@@ -6,11 +6,8 @@ import { networkInterfaces } from 'node:os'
 import { basename } from 'node:path'
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
 import { deleteEntry, setEntry } from '../../native/bpf.ts'
-import { detach, type XdpPlace } from './attach.ts'
+import type { XdpPlace } from './attach.ts'
 import { ADDRESS_BYTES } from './program.ts'
-
-/** Between two looks, milliseconds. */
-const LOOK_MS = 1000
 
 export class Addresses {
   private readonly place: XdpPlace
@@ -43,31 +40,6 @@ export class Addresses {
         known.set(address, key)
       }
   }
-}
-
-/**
- * Keeps the program's addresses right until the function returned is called: the interface is as it was then.
- * It is so at once when the kernel refuses a change; ordinary sockets have everything then.
- */
-export function hold(place: XdpPlace, hosts: readonly string[]): () => void {
-  const addresses = new Addresses(place, hosts)
-  let held = true
-  const letGo = (): void => {
-    clearInterval(timer)
-    if (held) detach(place)
-    held = false
-  }
-  const look = (): void => {
-    try {
-      addresses.look()
-    } catch {
-      letGo()
-    }
-  }
-  const timer = setInterval(look, LOOK_MS)
-  timer.unref()
-  look()
-  return letGo
 }
 
 /** A bridge or bond has the addresses of its ports; '': it is none. */

@@ -3,9 +3,26 @@
 
 import { existsSync, readdirSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
-import { attachXdp, BpfError, createMap, HASH, loadProgram, XSKMAP } from '../../native/bpf.ts'
+import {
+  ARRAY,
+  attachXdp,
+  BpfError,
+  createMap,
+  HASH,
+  LPM_TRIE,
+  loadProgram,
+  XSKMAP,
+} from '../../native/bpf.ts'
 import { close, errorName, interfaceIndex, socket } from '../../native/libc.ts'
-import { ADDRESS_BYTES, redirectProgram } from './program.ts'
+import { NETWORKS_MOST } from '../../swarm/layout.ts'
+import {
+  ADDRESS_BYTES,
+  DROPS_BYTES,
+  type Maps,
+  NETWORK_KEY_BYTES,
+  QUEUES_MOST,
+  redirectProgram,
+} from './program.ts'
 
 const AF_XDP = 44
 const SOCK_RAW = 3
@@ -14,17 +31,12 @@ const SOCK_CLOEXEC = 0o2000000
 const [IN_DRIVER, GENERIC] = [4, 2]
 /** Addresses of this machine that are listened on. */
 const ADDRESSES_MOST = 4096
-const QUEUES_MOST = 64
 
 /** Descriptors, good for any thread of the process and for a program that it becomes. */
-export type XdpPlace = {
+export type XdpPlace = Maps & {
   readonly interface: string
   readonly index: number
   readonly port: number
-  /** Of the addresses that are listened on. */
-  readonly addresses: number
-  /** From queue to socket. */
-  readonly map: number
   /** Holds the program at the interface. */
   readonly link: number
   /** Bare sockets, by queue. */
@@ -53,27 +65,36 @@ export function attach(name: string, port: number): XdpPlace {
     if (mac === '') throw new XdpMissing(`${name} has no address`)
     const count = queuesOf(name)
     const sockets = Array.from({ length: count }, () => keep(bareSocket()))
-    const map = keep(createMap(XSKMAP, 4, 4, count))
-    const addresses = keep(createMap(HASH, ADDRESS_BYTES, 4, ADDRESSES_MOST))
-    const program = keep(loadProgram(redirectProgram(port, mac, map, addresses)))
+    const maps = {
+      map: keep(createMap(XSKMAP, 4, 4, count)),
+      addresses: keep(createMap(HASH, ADDRESS_BYTES, 4, ADDRESSES_MOST)),
+      denied: keep(createMap(LPM_TRIE, NETWORK_KEY_BYTES, 4, NETWORKS_MOST)),
+      drops: keep(createMap(ARRAY, 4, DROPS_BYTES, 1)),
+    }
+    const program = keep(loadProgram(redirectProgram(port, mac, maps)))
     const { link, driver } = attached(program, index, name)
     keep(link)
     close(program)
-    return { interface: name, index, port, addresses, map, link, sockets, driver }
+    return { interface: name, index, port, ...maps, link, sockets, driver }
   } catch (error) {
     for (const fd of opened) close(fd)
     throw error instanceof BpfError ? new XdpMissing(explain(error, name)) : error
   }
 }
 
-export const descriptorsOf = ({ addresses, map, link, sockets }: XdpPlace): number[] => [
-  ...[link, map, addresses],
-  ...sockets,
+const ofProgram = ({ link, map, addresses, denied, drops }: XdpPlace): number[] => [
+  link,
+  map,
+  addresses,
+  denied,
+  drops,
 ]
+
+export const descriptorsOf = (place: XdpPlace): number[] => [...ofProgram(place), ...place.sockets]
 
 /** The interface is as it was. Sockets that workers have taken over are theirs to close. */
 export function detach(place: XdpPlace): void {
-  for (const fd of [place.link, place.map, place.addresses]) close(fd)
+  for (const fd of ofProgram(place)) close(fd)
 }
 
 /** Those that can send, too. A queue without a socket is the kernel's, so it is enough to know of one. */

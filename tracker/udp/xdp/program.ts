@@ -5,10 +5,39 @@
 // port. Refuses BEP 15's connects, too: an ID proves an address, so it must go where the kernel's routes
 // lead, not to whoever sent the frame; and so the firewall still decides who may begin.
 //
+// What comes to that port from a denied network is counted and dropped, connects included.
+//
 // Instructions are those of the kernel's BPF instruction set (RFC 9669): code, registers, offset, immediate.
 
 /** Bytes of a key of the map of our addresses: IPv6, or IPv4 mapped. */
 export const ADDRESS_BYTES = 16
+/**
+ * Bytes of a key of the denied networks: a word with the number of bits that count behind it, a word with the
+ * IP version, so that no network of IPv6 covers IPv4, and such an address.
+ */
+export const NETWORK_KEY_BYTES = 8 + ADDRESS_BYTES
+/** A power of two. */
+export const QUEUES_MOST = 64
+/** Each queue counts its drops in 64 bits, on a cache line of its own. */
+const LINE_BITS = 6
+export const DROPS_BYTES = QUEUES_MOST << LINE_BITS
+
+/** Descriptors of the program's maps. */
+export type Maps = {
+  /** From queue to socket. */
+  readonly map: number
+  /** Has the addresses that are listened on as keys. */
+  readonly addresses: number
+  /** Has the denied networks as keys. */
+  readonly denied: number
+  /** Its one value counts what came from them. */
+  readonly drops: number
+}
+
+/** Where both keys lie on the stack. */
+const TO = -ADDRESS_BYTES
+const NETWORK = TO - NETWORK_KEY_BYTES
+const [VERSION, FROM] = [NETWORK + 4, NETWORK + 8]
 
 /** Ethernet, IPv4, UDP: a frame that is shorter is none of ours. */
 const SHORTEST = 42
@@ -23,7 +52,7 @@ const FRAGMENT = 0xff3f
 /** Where a request of BEP 15 has its action, and which a connect has. */
 const [ACTION, ACTION_END, CONNECT] = [8, 12, 0]
 
-const XDP_PASS = 2
+const [XDP_DROP, XDP_PASS] = [1, 2]
 const MAP_LOOKUP = 1
 const REDIRECT_MAP = 51
 
@@ -37,6 +66,9 @@ const [BYTE, HALF, WORD, DOUBLE] = [0x10, 0x08, 0x00, 0x18]
  * Registers: r0 is what a call returns, r1 to r5 its arguments, r6 to r9 outlive it, r10 is the stack's end.
  */
 const [R0, R1, R2, R3, R4, CONTEXT, PACKET, END, TYPE, STACK] = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10]
+/** The request's action takes the place of the EtherType. */
+const ASKED = TYPE
+const [AND, SHIFT_LEFT, ADD_REGISTER, ATOMIC_ADD] = [0x57, 0x67, 0x0f, 0xdb]
 /** Of 32 bits each. */
 const [EQUAL, UNEQUAL, ANY_BIT] = [0x16, 0x56, 0x46]
 /** Of all 64: what a look into a map has found. */
@@ -82,6 +114,10 @@ class Assembler {
   map(target: number, fd: number): this {
     return this.put(0x18, target, 1, 0, fd).put(0, 0, 0, 0, 0)
   }
+  /** The address of the only value of an array. */
+  value(target: number, fd: number): this {
+    return this.put(0x18, target, 2, 0, fd).put(0, 0, 0, 0, 0)
+  }
   call(helper: number): this {
     return this.put(0x85, 0, 0, 0, helper)
   }
@@ -104,11 +140,12 @@ class Assembler {
   }
 }
 
-/**
- * `sockets`: file descriptor of a map from queue to AF_XDP socket; `addresses`: of one that has our addresses
- * as keys. 8 bytes an instruction.
- */
-export function redirectProgram(port: number, mac: string, sockets: number, addresses: number): Uint8Array {
+/** 8 bytes an instruction. */
+export function redirectProgram(
+  port: number,
+  mac: string,
+  { map, addresses, denied, drops }: Maps,
+): Uint8Array {
   const own = new DataView(Uint8Array.from(mac.split(':'), (byte) => Number.parseInt(byte, 16)).buffer)
   const wanted = ((port & 0xff) << 8) | (port >>> 8)
   const a = new Assembler()
@@ -124,20 +161,32 @@ export function redirectProgram(port: number, mac: string, sockets: number, addr
   a.load(BYTE, R4, PACKET, 9).when(UNEQUAL, R4, UDP, 'pass')
   a.load(HALF, R4, PACKET, 6).when(ANY_BIT, R4, FRAGMENT, 'pass')
   a.load(HALF, R4, PACKET, 22).when(UNEQUAL, R4, wanted, 'pass')
-  a.load(WORD, R4, PACKET, 28 + ACTION).when(EQUAL, R4, CONNECT, 'pass')
-  a.set(R4, 0).store(DOUBLE, STACK, -16, R4).set(R4, -65536).store(WORD, STACK, -8, R4)
-  a.load(WORD, R4, PACKET, 16).store(WORD, STACK, -4, R4).jump('ours')
+  a.load(WORD, ASKED, PACKET, 28 + ACTION)
+  for (const key of [FROM, TO]) {
+    a.set(R4, 0).store(DOUBLE, STACK, key, R4)
+    a.set(R4, -65536).store(WORD, STACK, key + 8, R4)
+    a.load(WORD, R4, PACKET, key === FROM ? 12 : 16).store(WORD, STACK, key + 12, R4)
+  }
+  a.set(R4, 4).store(WORD, STACK, VERSION, R4).jump('ours')
   a.name('six')
     .when(UNEQUAL, TYPE, IPV6, 'pass')
     .unlessThere(PACKET, 48 + ACTION_END, 'pass')
   a.load(BYTE, R4, PACKET, 6).when(UNEQUAL, R4, UDP, 'pass')
   a.load(HALF, R4, PACKET, 42).when(UNEQUAL, R4, wanted, 'pass')
-  a.load(WORD, R4, PACKET, 48 + ACTION).when(EQUAL, R4, CONNECT, 'pass')
-  for (let word = 0; word < 4; word++)
-    a.load(WORD, R4, PACKET, 24 + word * 4).store(WORD, STACK, word * 4 - 16, R4)
-  a.name('ours').map(R1, addresses).copy(R2, STACK).add(R2, -ADDRESS_BYTES).call(MAP_LOOKUP)
+  a.load(WORD, ASKED, PACKET, 48 + ACTION)
+  // Both addresses lie on the stack in the order of the header.
+  for (let at = 0; at < 2 * ADDRESS_BYTES; at += 4)
+    a.load(WORD, R4, PACKET, 8 + at).store(WORD, STACK, FROM + at, R4)
+  a.set(R4, 6).store(WORD, STACK, VERSION, R4)
+  a.name('ours').map(R1, addresses).copy(R2, STACK).add(R2, TO).call(MAP_LOOKUP)
   a.when(NOTHING, R0, 0, 'pass')
+  a.set(R4, (NETWORK_KEY_BYTES - 4) * 8).store(WORD, STACK, NETWORK, R4)
+  a.map(R1, denied).copy(R2, STACK).add(R2, NETWORK).call(MAP_LOOKUP).when(NOTHING, R0, 0, 'allowed')
+  a.load(WORD, R2, CONTEXT, QUEUE).put(AND, R2, 0, 0, QUEUES_MOST - 1)
+  a.put(SHIFT_LEFT, R2, 0, 0, LINE_BITS).value(R1, drops).put(ADD_REGISTER, R1, R2, 0, 0)
+  a.set(R2, 1).put(ATOMIC_ADD, R1, R2, 0, 0).set(R0, XDP_DROP).end()
+  a.name('allowed').when(EQUAL, ASKED, CONNECT, 'pass')
   // Where no socket serves the queue, the kernel has it.
-  a.map(R1, sockets).load(WORD, R2, CONTEXT, QUEUE).set(R3, XDP_PASS).call(REDIRECT_MAP).end()
+  a.map(R1, map).load(WORD, R2, CONTEXT, QUEUE).set(R3, XDP_PASS).call(REDIRECT_MAP).end()
   return a.name('pass').set(R0, XDP_PASS).end().bytes()
 }

@@ -2,16 +2,20 @@
 
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
+import { parseNetwork } from '@skep/wire/network.ts'
+import { changeNetworks } from '../../swarm/networks.ts'
+import { producerBuffers } from '../../threads/producer.ts'
+import { TestClient } from '../client.case.ts'
+import { LocalReplica } from '../local-replica.case.ts'
 import { socketCases } from '../socket.case.ts'
-import { startUdpWorkers, type UdpOptions } from '../start.ts'
+import { createEventFd, startUdpWorkers, type UdpOptions } from '../start.ts'
 import { CABLE, ENDS, openNamespaces } from './namespaces.case.ts'
 
 const { reason, atServer, close } = await openNamespaces()
 
 if (atServer === undefined) test('AF_XDP', { skip: reason }, () => {})
 else {
-  const { attach, XdpMissing } = await import('./attach.ts')
-  const { hold } = await import('./addresses.ts')
+  const { attach, detach, XdpMissing } = await import('./attach.ts')
   after(() => close())
   let port = 20_000
   const start = (options: UdpOptions) =>
@@ -25,15 +29,31 @@ else {
     })
   socketCases('xdp', { useDgram: false, answersFromAsked: true, ends: ENDS, start })
 
+  test('what the program drops is in the counters of the workers, who never see it', async (t) => {
+    // A later look would find the addresses of the client's end, where this thread is.
+    t.mock.timers.enable({ apis: ['setInterval'] })
+    const { store, buffers, controlBuffer: control } = new LocalReplica(16 << 20)
+    changeNetworks(store, 'add', 0, parseNetwork(ENDS.othersNetwork)!)
+    const producers = [producerBuffers(1024, 1024, await createEventFd())]
+    const workers = await start({ hosts: [ENDS.server], port: 0, buffers, control, producers })
+    t.after(() => workers.stop())
+    const denied = await TestClient.open(ENDS.server, workers.ports.udp, ENDS.other)
+    t.after(() => denied.close())
+    denied.sendRaw(new Uint8Array(98).fill(1))
+    while (workers.counters().deniedNetwork === 0) await new Promise(setImmediate)
+    const { received, deniedNetwork, batches } = workers.counters()
+    assert.deepEqual({ received, deniedNetwork, batches }, { received: 1, deniedNetwork: 1, batches: 0 })
+  })
+
   test('a program that is there already stays, and the reason says so', async () => {
     await atServer(async () => {
-      const letGo = hold(attach(CABLE, 1), ['0.0.0.0'])
+      const first = attach(CABLE, 1)
       assert.throws(
         () => attach(CABLE, 2),
         (error) => error instanceof XdpMissing && /another program has vb already/.test(error.message),
       )
-      await letGo()
-      await hold(attach(CABLE, 2), [])()
+      detach(first)
+      detach(attach(CABLE, 2))
       assert.throws(() => attach('nowhere0', 2), /no interface nowhere0.*--udp-interface/)
     })
   })
