@@ -62,6 +62,7 @@ const command = newCommand(
     'also another version of ours with its packages; repeatable',
     (tree, trees: string[] = []) => [...trees, tree],
   )
+  .option('--udp-engine <xdp>', 'run npm run bench:engines instead, with the other options')
   .option('--json <file>', 'results as JSON')
   .option('--save', 'keep tables and raw figures in load/results')
   .option('--seed <n>', 'order of the rounds', wholeNumber(0), 1)
@@ -167,6 +168,10 @@ async function http(): Promise<void> {
 }
 
 async function main(args: string[]): Promise<number> {
+  if (args.some((arg) => arg.startsWith('--udp-engine'))) {
+    const engines = fileURLToPath(new URL('./engines.ts', import.meta.url))
+    return spawnSync(process.execPath, [engines, ...args], { stdio: 'inherit' }).status ?? 1
+  }
   const wrong = parseOr(command, args)
   if (wrong !== null) return wrong
   const options = command.opts<Options>()

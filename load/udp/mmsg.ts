@@ -31,6 +31,7 @@ type Libc = Record<
 > & {
   close: Call
   poll: Call
+  syscall: Call
 }
 type Block = { pointer: unknown; address: bigint; bytes: Uint8Array; view: DataView; words: Int32Array }
 
@@ -91,6 +92,7 @@ function declare(koffi: any): Libc {
     sendmsg: lib.func('int64_t sendmsg(int, void*, int)'),
     close: lib.func('int close(int)'),
     poll: lib.func('int poll(void*, uint64_t, int)'),
+    syscall: lib.func('long syscall(long, long, void *, long)'),
   }
 }
 

@@ -1,0 +1,87 @@
+// The trackers of `npm run bench:engines`: this tree with each engine and other trees by sockets, each behind
+// its cable and filled with the same peers. Refuses: an engine that has fallen back to sockets.
+
+import { existsSync, readFileSync } from 'node:fs'
+import { basename, join, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { baseWork } from '../bench/rounds.ts'
+import { type Server, startServer } from '../bench/servers.ts'
+import { Generator } from '../udp/generator.ts'
+import type { Model } from '../udp/model.ts'
+import { defaultSources, openSources } from '../udp/target.ts'
+import { type Cable, CLIENT_CORE, PORT, placeReceiver, SERVER_CORE } from './cables.ts'
+import { KernelLoad, NUMWANT } from './kernel-load.ts'
+
+const ROOT = fileURLToPath(new URL('../..', import.meta.url))
+const SOURCES = 8
+const READY_MS = 60_000
+const PRELOAD_MS = 120_000
+/** Each is given to a tree whose manual has it. */
+const FLAGS = {
+  '--udp-port': String(PORT),
+  '--http-port': '0',
+  '--control-port': '0',
+  '--replica-port': '0',
+  '--health-port': '0',
+  '--proxied-udp-port': '0',
+  '--udp-workers': '1',
+  '--peer-details': 'off',
+  '--allow-private': 'on',
+  '--flood-threshold': '0',
+}
+
+type Build = { readonly name: string; readonly root: string; readonly node: string; readonly xdp: boolean }
+
+export type Entrant = {
+  readonly name: string
+  readonly server: Server
+  readonly generator: Generator
+  readonly kernel: KernelLoad
+  /** The tracker, and the thread in which the kernel receives for it. */
+  readonly pids: readonly number[]
+}
+
+const nodeOf = (tree: string): string => resolve(tree, 'node_modules/.bin/node')
+export const isTree = (tree: string): boolean => existsSync(nodeOf(tree)) && existsSync(join(tree, 'skep.ts'))
+
+/** AF_XDP comes first. Another tree is named after its folder, and runs on the Node that it brings. */
+export const buildsOf = (trees: readonly string[]): Build[] => [
+  { name: 'AF_XDP', root: ROOT, node: process.execPath, xdp: true },
+  { name: 'sockets', root: ROOT, node: process.execPath, xdp: false },
+  ...trees.map((root) => ({
+    name: `sockets of ${basename(resolve(root))}`,
+    root,
+    node: nodeOf(root),
+    xdp: false,
+  })),
+]
+
+export async function enter(build: Build, cable: Cable, model: Model, folder: string): Promise<Entrant> {
+  const { name } = build
+  const log = join(folder, `${cable.server.device}.log`)
+  const server = startServer(commandOf(build, cable, folder), { cores: SERVER_CORE, log })
+  const target = { address: cable.server.address, port: PORT, family: 4 as const }
+  const sources = await defaultSources(target, SOURCES)
+  const { io, homes, raw } = await openSources(target, sources, { engine: 'auto', answerBytes: 2048 })
+  const generator = new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: 1 })
+  const missing = await Promise.race([generator.connect(READY_MS), server.ended])
+  if (missing !== 0)
+    throw new Error(`${name}: ${typeof missing === 'string' ? missing : 'no answer to connects'}`)
+  placeReceiver(cable.client, CLIENT_CORE)
+  const pids = [server.pid, placeReceiver(cable.server, SERVER_CORE)]
+  const left = await generator.preload({ ...baseWork(NUMWANT), window: 32 }, () => {}, PRELOAD_MS)
+  if (left > 0) throw new Error(`${name}: ${left} peers were never acknowledged`)
+  const said = readFileSync(log, 'utf8')
+  if (said.includes('not in force')) throw new Error(said.trim())
+  return { name, server, generator, kernel: await KernelLoad.open(cable, model), pids }
+}
+
+function commandOf({ root, node, xdp }: Build, { server }: Cable, folder: string): string[] {
+  const manual = readFileSync(join(root, 'docs/configuration.md'), 'utf8')
+  return [
+    ...['ip', 'netns', 'exec', server.namespace, node, join(root, 'skep.ts'), 'tracker'],
+    ...['--host', server.address, '--data-dir', join(folder, server.device)],
+    ...Object.entries(FLAGS).flatMap((flag) => (manual.includes(flag[0]) ? flag : [])),
+    ...(xdp ? ['--udp-engine', 'xdp', '--udp-interface', server.device] : []),
+  ]
+}
