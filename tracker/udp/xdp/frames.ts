@@ -29,6 +29,8 @@ export class Frames {
   private readonly halves: Uint16Array
   private readonly links: Links
   private readonly port: number
+  /** Kept so that the compiler keeps the reads. */
+  seen = 0
 
   /** `port`: ours. `seed`: of links.ts. */
   constructor(memory: ArrayBuffer, port: number, seed: number) {
@@ -36,6 +38,13 @@ export class Frames {
     this.words = new Int32Array(memory)
     this.halves = new Uint16Array(memory)
     this.port = swap(port)
+  }
+
+  /** Fetches the cache lines of an announce. Called for a whole batch first, the waits overlap. */
+  readAhead(frame: number): void {
+    const { halves } = this
+    const h = frame >> 1
+    this.seen = halves[h]! ^ halves[h + 32]! ^ halves[h + 64]!
   }
 
   /**
@@ -71,13 +80,15 @@ export class Frames {
     const { words } = this
     const w = ip >> 2
     const total = swap(words[w]! >>> 16)
-    if (total < 28 || ip + total > end || fold(this.sum(w, 20)) !== 0xffff) return false
+    if (total < 28 || ip + total > end) return false
     const from = words[w + 3]!
     const to = words[w + 4]!
     // From this network (0/8), loopback, groups or reserved addresses: nobody is there to be answered.
     const first = from & 0xff
     if (first === 0 || first === 127 || first >= 224) return false
     const addresses = halvesOf(from) + halvesOf(to)
+    const rest = halvesOf(words[w]!) + halvesOf(words[w + 1]!) + halvesOf(words[w + 2]!)
+    if (fold(addresses + rest) !== 0xffff) return false
     if (!this.take(ip + 20, ip + total, addresses, true, inbox, i)) return false
     inbox.from[i * ADDRESS_WORDS + 1] = from
     inbox.control[i * inbox.controlWords + 5] = to
@@ -177,12 +188,12 @@ export class Frames {
     const from = outbox.control[o * outbox.controlWords + 5]!
     const to = outbox.to[o * ADDRESS_WORDS + 1]!
     const addresses = halvesOf(from) + halvesOf(to)
-    words[w] = 0x45 | (swap(size + 28) << 16)
+    const total = swap(size + 28)
+    words[w] = 0x45 | (total << 16)
     words[w + 1] = 0x00400000
-    words[w + 2] = TTL | UDP
+    words[w + 2] = TTL | UDP | (~fold(0x45 + total + 0x40 + (TTL | UDP) + addresses) << 16)
     words[w + 3] = from
     words[w + 4] = to
-    words[w + 2] = TTL | UDP | (~fold(this.sum(w, 20)) << 16)
     return addresses
   }
 
@@ -211,12 +222,23 @@ export class Frames {
   /** Copies `bytes`, the last word whole, and returns their sum. */
   private copy(source: Int32Array, from: number, target: Int32Array, to: number, bytes: number): number {
     const count = bytes >> 2
-    let sum = 0
-    for (let k = 0; k < count; k++) {
-      const word = source[from + k]!
-      target[to + k] = word
-      sum += (word & 0xffff) + (word >>> 16)
+    // Whole words are added and may wrap; the sum of their upper halves gives that of the lower ones back.
+    let all = 0
+    let upper = 0
+    let k = count & 1
+    if (k === 1) {
+      all = target[to] = source[from]!
+      upper = all >>> 16
     }
+    for (; k < count; k = (k + 2) | 0) {
+      const a = source[(from + k) | 0]!
+      const b = source[(from + k + 1) | 0]!
+      target[(to + k) | 0] = a
+      target[(to + k + 1) | 0] = b
+      all = (all + a + b) | 0
+      upper = (upper + (a >>> 16) + (b >>> 16)) | 0
+    }
+    const sum = (all - (upper << 16) + upper) | 0
     if ((bytes & 3) === 0) return sum
     const last = source[from + count]! & ((1 << ((bytes & 3) * 8)) - 1)
     target[to + count] = last

@@ -32,7 +32,8 @@ const RECEIVE_FRAMES = 2048
 const SEND_FRAMES = 1024
 /** The kernel keeps 256 bytes in front of a frame; two more put the IP header on a word. */
 const HEADROOM = 2
-const FIRST_BYTE = 256 + HEADROOM
+/** Frames to send from begin on one of so many cache lines, or all would meet in the same cache sets. */
+const FIRST_LINES = 7
 /**
  * Calls to send one batch: the kernel takes 32 frames a call, or as many as `SEND_BUDGET` since Linux 6.17.
  */
@@ -130,7 +131,7 @@ export class XdpQueue {
     for (let i = 0; i < RECEIVE_FRAMES; i++) this.recycle(i * FRAME_BYTES)
     Atomics.store(this.fill.words, this.fill.producer, this.fill.at)
     for (let i = 0; i < SEND_FRAMES; i++)
-      this.free[this.freeCount++] = (RECEIVE_FRAMES + i) * FRAME_BYTES + FIRST_BYTE
+      this.free[this.freeCount++] = (RECEIVE_FRAMES + i) * FRAME_BYTES + (i % FIRST_LINES) * 64 + HEADROOM
     this.sides = [new Side(this, 4, place.port, limits), new Side(this, 6, place.port, limits)]
     // struct sockaddr_xdp: family and flags, interface, queue, descriptor of shared memory.
     scratch.set([AF_XDP | ((XDP_COPY | XDP_USE_NEED_WAKEUP) << 16), place.index, queue, 0])
@@ -165,6 +166,7 @@ export class XdpQueue {
     const n = Math.min(there, four.inbox.slots)
     this.more = there > n
     if (n === 0) return
+    for (let i = 0; i < n; i++) frames.readAhead(words[entries + ((receiving.at + i) & mask) * 4]!)
     for (let i = 0; i < n; i++) {
       const entry = entries + (receiving.at & mask) * 4
       const frame = words[entry]!
