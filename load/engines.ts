@@ -21,7 +21,7 @@ import { buildModel } from './udp/model.ts'
 
 const ROWS = ['card', 'clients', 'flood']
 /** Before the first round, while the trackers' code is compiled; before each; and of each. */
-const [COMPILE_MS, WARM_MS, ROUND_MS] = [1500, 100, 500]
+const [COMPILE_MS, WARM_MS, ROUND_MS] = [1500, 100, 400]
 /** Unanswered announces from which on the kernel begins no burst: a worker never runs dry. */
 const WINDOW = 512
 const HONEST_PER_SECOND = [20_000, 50_000]
@@ -81,9 +81,13 @@ async function compare(options: Options, typed: string): Promise<number> {
       all.push(await enter(build, cableOf(options.inside!, i), model, folder))
       say(`${build.name}: ready`)
     }
-    const rows = await Array.fromAsync(measureRows(all, options))
+    process.stdout.write(`\n${machine()}\n`)
+    const rows: Row[] = []
+    for await (const row of measureRows(all, options)) {
+      process.stdout.write(`\n${row.title}\n${row.table}\n`)
+      rows.push(row)
+    }
     const text = rows.map(({ title, table }) => `${title}\n${table}`).join('\n\n')
-    process.stdout.write(`\n${machine()}\n\n${text}\n`)
     const raw = rows.map(({ title, series }) => ({ title, series }))
     if (options.save === true)
       say(`kept in ${saveResult('engines', { title: 'Sockets and AF_XDP', command: typed, text, raw })}`)
@@ -106,6 +110,12 @@ async function* measureRows(all: readonly Entrant[], { rows, rounds }: Options):
   }
   if (rows.includes('clients')) {
     const work = baseWork(NUMWANT)
+    // Scrapes and connects among the announces have the code compiled anew.
+    for (const { generator } of all) {
+      await generator.connect(work.timeoutMs)
+      await generator.run(work, COMPILE_MS)
+      await generator.drain(work, 200)
+    }
     const series = await interleave(all, rounds, async ({ generator, pids }) => {
       await generator.connect(work.timeoutMs)
       const round = await measure(generator, work, { warmMs: WARM_MS, ms: ROUND_MS, pids })

@@ -22,7 +22,7 @@ const LATE_BURSTS = 2
 type Block = ReturnType<Calls['block']>
 
 export type Pace = {
-  /** No burst begins while so many frames are unanswered. */
+  /** No burst begins while so many frames have left since the one that was answered last. */
   readonly window: number
   readonly perSecond: number
 }
@@ -62,7 +62,7 @@ export class Card {
     this.check('bind', this.calls.libc.bind(this.socket, address.pointer, address.bytes.length))
   }
 
-  /** `write` makes all frames of the table, one behind the other. */
+  /** `write` makes all frames of the table, one behind the other, each with its place as transaction ID. */
   fill(write: (frames: Uint8Array) => void): void {
     write(this.frames.bytes)
     this.bpf('updateAll', [0, 0, 0, 0, this.keys, this.frames, this.keys.words.length, this.table])
@@ -71,16 +71,21 @@ export class Card {
   /** Counts anew, and blocks this thread while it sends, from frame `first` on. */
   send({ window, perSecond }: Pace, first: number, ms: number): void {
     const { shared, calls } = this
-    shared.words.fill(0)[STATE.indexOf('first') * 2] = first
+    const count = this.keys.words.length
+    shared.words.fill(0)
+    shared.words[STATE.indexOf('first') * 2] = first
+    shared.words[STATE.indexOf('last') * 2] = (first + count - 1) % count
     this.bpf('update', [this.state, 0, this.keys, shared])
     const gapMs = (BURST * 1000) / perSecond
     const began = performance.now()
-    let [due, sent, answers] = [began, 0, 0]
+    let [due, sent, waiting] = [began, 0, 0]
     for (let now = began; now < began + ms; now = performance.now()) {
-      if (sent - answers >= window) answers = this.counted().answers
+      // By places and not by counts, or every frame that is lost would narrow the window for good.
+      if (waiting >= window) waiting = (first + sent + count - 1 - this.counted().last) % count
       else if (now >= due) {
         this.check('write', calls.libc.syscall(SYS_WRITE, this.socket, this.frames.pointer, FRAME_BYTES))
         sent += BURST
+        waiting += BURST
         due = Math.max(due, now - LATE_BURSTS * gapMs) + gapMs
       }
     }

@@ -8,7 +8,7 @@ import { parseIPv4 } from '@skep/wire/ip.ts'
 import { CONNECT } from '@skep/wire/udp-tracker.ts'
 import { cpuByThread } from '../bench/process-cost.ts'
 import { type Model, sizeOf } from '../udp/model.ts'
-import { seeded } from '../udp/random.ts'
+import { type Random, seeded } from '../udp/random.ts'
 import { writeAnnounce, writeConnect } from '../udp/requests.ts'
 import { faultsOf, newTally, Swarms, Verifier } from '../udp/verify.ts'
 import { type Cable, PORT } from './cables.ts'
@@ -47,6 +47,8 @@ export class KernelLoad {
   private readonly verifier: Verifier
   private readonly random = seeded(1)
   private readonly frames: number
+  /** Whose announce each place of the table has; it repeats where there are more places. */
+  private readonly order: Uint32Array
   private filled = { atMs: Number.NEGATIVE_INFINITY, every: 0 }
   private verified = 0
   private connects = 0
@@ -64,6 +66,7 @@ export class KernelLoad {
     this.model = model
     this.socket = socket
     this.frames = Math.ceil(Math.max(model.shape.peers, FRAMES_LEAST) / (FLOOD_TIMES + 1)) * (FLOOD_TIMES + 1)
+    this.order = shuffled(model.shape.peers, this.random)
     this.card = new Card(cable, socket.address().port, this.frames)
     this.verifier = new Verifier(new Swarms(model, true), HOMES, 4, [parseIPv4(cable.client.address)!])
     socket.on('message', (answer) => {
@@ -103,13 +106,15 @@ export class KernelLoad {
     const { sent, answers, others } = this.card.counted()
     // Its answer comes behind the sample, and behind what the tracker has yet to read.
     await this.connect()
+    // In a flood, what is only read from a buffer afterwards would have been lost in a longer one.
+    const came = every === 1 ? this.card.counted().answers : answers
     const spent = [...after].map(([name, us]) => [name, (us - (before.get(name) ?? 0)) / answers] as const)
     const [asked, seconds] = [sent / every, ms / 1000]
     const unseen = answers > 0 && this.verified === 0 ? 1 : 0
     return {
       askedPerSecond: asked / seconds,
       answersPerSecond: answers / seconds,
-      loss: Math.max(0, 1 - answers / asked),
+      loss: Math.max(0, 1 - came / asked),
       cpuUs: spent.reduce((sum, [, us]) => sum + us, 0),
       threads: Object.fromEntries(spent.filter(([, us]) => us >= 0.01)),
       verified: this.verified,
@@ -128,26 +133,20 @@ export class KernelLoad {
     return id as Buffer
   }
 
-  /** Peers come in an order of chance. The transaction ID says which one asks. */
   private write(frames: Uint8Array, id: Buffer, every: number): void {
     const { model, random } = this
     const view = new DataView(frames.buffer, frames.byteOffset)
     const head = headOf(this.cable, this.socket.address().port)
-    const order = Uint32Array.from(model.torrentOf.keys())
-    for (let i = order.length - 1; i > 0; i--) {
-      const j = Math.floor(random.unit() * (i + 1))
-      ;[order[i], order[j]] = [order[j]!, order[i]!]
-    }
     for (let i = 0, at = 0; i < this.frames; i++, at += FRAME_BYTES) {
-      const transaction = order[i % order.length]!
-      const torrent = model.torrentOf[transaction]!
-      const rank = transaction - model.start[torrent]!
+      const peer = this.order[i % this.order.length]!
+      const torrent = model.torrentOf[peer]!
+      const rank = peer - model.start[torrent]!
       const [idHigh, idLow] = [id.readInt32BE(0), id.readInt32BE(4)]
       frames.set(head, at)
       // The ID is worth nothing at another address, which a tracker has to compute to find out.
       if (i % every !== 0) view.setUint16(at + IP + 14, 0x4000 + (random.next() & 0x7fff))
       writeAnnounce(frames, at + BODY, model, HOMES, {
-        transaction,
+        transaction: i,
         torrent,
         rank,
         event: 0,
@@ -164,7 +163,8 @@ export class KernelLoad {
   private verify(answer: Buffer): void {
     const { model, verifier } = this
     this.verified++
-    const peer = answer.length < 8 ? -1 : answer.readInt32BE(4)
+    const place = answer.length < 8 ? this.frames : answer.readUInt32BE(4)
+    const peer = place < this.frames ? this.order[place % this.order.length]! : -1
     const torrent = model.torrentOf[peer]
     if (torrent === undefined) verifier.tally.unknownTransaction++
     else {
@@ -172,6 +172,16 @@ export class KernelLoad {
       verifier.announce(answer, 0, answer.length, torrent, rank, NUMWANT, size, model.seeders[torrent]!)
     }
   }
+}
+
+function shuffled(count: number, random: Random): Uint32Array {
+  const order = new Uint32Array(count)
+  for (let i = 0; i < count; i++) {
+    const j = Math.floor(random.unit() * (i + 1))
+    order[i] = order[j]!
+    order[j] = i
+  }
+  return order
 }
 
 /** Ethernet, IPv4 and UDP, without checksums. */

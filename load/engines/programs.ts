@@ -9,8 +9,8 @@ export const BURST = 64
 /** One answer of so many goes on to the socket; a prime, so that every place in a batch has its turn. */
 const SAMPLE = 509
 
-/** What the programs share with the process, 64 bits each. */
-export const STATE = ['first', 'sent', 'answers', 'others'] as const
+/** What the programs share with the process, 64 bits each; `last`: the transaction ID answered last. */
+export const STATE = ['first', 'sent', 'answers', 'others', 'last'] as const
 export type State = Record<(typeof STATE)[number], number>
 
 /** Code, target register, source register, offset or the name to jump to, immediate; or a name. */
@@ -18,7 +18,7 @@ type Line = readonly [number, number, number, number | string, number] | string
 
 const [R0, R1, R2, R3, CONTEXT, SHARED, SENT, STACK] = [0, 1, 2, 3, 6, 7, 8, 10]
 const [BYTE, HALF, WORD, DOUBLE] = [0x10, 0x08, 0x00, 0x18]
-const [ADD, MODULO, MOVE] = [0x07, 0x97, 0xb7]
+const [ADD, MODULO, MOVE, BIG_ENDIAN] = [0x07, 0x97, 0xb7, 0xdc]
 const [EQUAL, ABOVE, UNEQUAL] = [0x15, 0x25, 0x55]
 const [MAP_LOOKUP, REDIRECT_MAP, BROADCAST] = [1, 51, 8]
 const [XDP_DROP, XDP_PASS, TCX_PASS, TCX_DROP] = [1, 2, 0, 2]
@@ -56,7 +56,7 @@ export const writer = (state: number, table: number, frames: number): Uint8Array
 /** Counts what comes to `port`, but for answers to connects. */
 export const counter = (state: number, port: number): Uint8Array =>
   assemble([
-    ...[both(MOVE, CONTEXT, R1), ...firstValue(SHARED, state), ...frame(SKB_DATA, 46, 'pass')],
+    ...[both(MOVE, CONTEXT, R1), ...firstValue(SHARED, state), ...frame(SKB_DATA, 50, 'pass')],
     ...[load(HALF, R1, R2, 12), one(UNEQUAL, R1, IPV4, 'pass')],
     ...[load(BYTE, R1, R2, 23), one(UNEQUAL, R1, UDP, 'pass')],
     ...[load(HALF, R1, R2, 36), one(UNEQUAL, R1, ((port & 0xff) << 8) | (port >>> 8), 'pass')],
@@ -65,6 +65,7 @@ export const counter = (state: number, port: number): Uint8Array =>
     'drop',
     ...end(TCX_DROP),
     'answer',
+    ...[load(WORD, R1, R2, 46), one(BIG_ENDIAN, R1, 32), put('last', R1)],
     ...[get(R1, 'answers'), one(ADD, R1, 1), put('answers', R1)],
     ...[one(MODULO, R1, SAMPLE), one(UNEQUAL, R1, 1, 'drop')],
     'pass',

@@ -3,7 +3,7 @@
 import { fixed, median, medianInterval, short, table } from '../bench/table.ts'
 import type { KernelRound } from './kernel-load.ts'
 
-type Round = Pick<KernelRound, 'answersPerSecond' | 'cpuUs' | 'threads' | 'verified' | 'faults'>
+type Round = Pick<KernelRound, 'answersPerSecond' | 'loss' | 'cpuUs' | 'threads' | 'verified' | 'faults'>
 /** The rounds of each entrant under one load; AF_XDP comes first. */
 export type Series<R = Round> = readonly { readonly name: string; readonly rounds: readonly R[] }[]
 
@@ -17,12 +17,13 @@ export function costTable(series: Series): string {
       name,
       ...[cpuUs, threadUs(rounds, 'napi/'), threadUs(rounds, 'skep-udp')].map((us) => fixed(us)),
       ...[1e6 / cpuUs, median(rounds.map((round) => round.answersPerSecond))].map(short),
+      fixed(median(rounds.map(({ loss }) => 100 * loss)), 1),
       wrongOf(rounds),
       rounds === xdp ? '' : `${fixed(median(ratios))} (${fixed(low)} to ${fixed(high)})`,
     ]
   })
   const costs = ['CPU us an answer', 'receiving', 'worker', 'answers a core']
-  return table(['engine', ...costs, 'seen/s', 'wrong', 'AF_XDP / this (95 %)'], rows)
+  return table(['engine', ...costs, 'seen/s', '% lost', 'wrong', 'AF_XDP / this (95 %)'], rows)
 }
 
 export function floodTable(series: Series<KernelRound>): string {
