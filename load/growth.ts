@@ -9,9 +9,10 @@ import { fileURLToPath } from 'node:url'
 import { newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { parseOr } from '@skep/cli/complain.ts'
 import { type Contender, findContenders, OURS } from './bench/contenders.ts'
+import { baseWork, openField } from './bench/field.ts'
 import { fit } from './bench/line.ts'
 import { canPin, PINNED, pin, unpin } from './bench/pin.ts'
-import { baseWork, openField, playRounds } from './bench/rounds.ts'
+import { playRounds } from './bench/rounds.ts'
 import { shapeOf } from './bench/rows.ts'
 import { fixed, short, table } from './bench/table.ts'
 import { joinRows } from './cluster/rows.ts'
@@ -112,6 +113,19 @@ function rowOf(size: Size): string[] {
   return [...shape, short(size.answersPerSecond), ...costs, ...disk]
 }
 
+/** Replicas, first joins a second, CPU microseconds of each, p99 in milliseconds. */
+async function byReplicas(folder: string): Promise<[number, number, number, number][]> {
+  const joins: [number, number, number, number][] = []
+  const settings = { folder, say, seed: 1, rounds: 3, windowMs: 700, kills: 0, moves: 0, full: false }
+  // Replicas share all cores.
+  unpin()
+  for (const replicas of REPLICAS) {
+    const [saturated] = await joinRows({ ...settings, replicas })
+    joins.push([replicas, saturated!.joinsPerSecond, saturated!.cpuUsPerJoin, saturated!.p99Ms])
+  }
+  return joins
+}
+
 async function run(options: Options): Promise<number> {
   const folder = mkdtempSync(join(options.folder ?? tmpdir(), 'skep-growth-'))
   const { contenders } = await findContenders({ build: false, only: [OURS] })
@@ -123,24 +137,7 @@ async function run(options: Options): Promise<number> {
     for (const size of PEERS.filter(fits)) sizes.push(await sizeOf(ours, size, folder, options))
     const shapes: Size[] = []
     for (const size of TORRENTS.filter(fits)) shapes.push(await sizeOf(ours, size, folder, options))
-    const joins: [number, number, number, number][] = []
-    // Replicas share all cores.
-    unpin()
-    for (const replicas of REPLICAS) {
-      const settings = {
-        folder,
-        say,
-        seed: 1,
-        replicas,
-        rounds: 1,
-        windowMs: 1000,
-        kills: 0,
-        moves: 0,
-        full: false,
-      }
-      const [saturated] = await joinRows(settings)
-      joins.push([replicas, saturated!.joinsPerSecond, saturated!.cpuUsPerJoin, saturated!.p99Ms])
-    }
+    const joins = await byReplicas(folder)
     const line = fit(sizes.map(({ peers, bytesPerPeer }) => ({ peers, bytes: peers * bytesPerPeer })))
     const head = [
       'peers',

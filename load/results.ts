@@ -26,7 +26,7 @@ export const machine = (): string =>
 /** Flags by which a benchmark starts itself again. */
 const INTERNAL = ['--pinned', '--inside']
 
-/** How this run of an npm script was asked for. Other trees are named by their commits, not by their paths. */
+/** How this run of an npm script was asked for. Other trees are named by commit, not by path. */
 export function typed(script: string, args = process.argv.slice(2)): string {
   const words = args.map((word, i) => (args[i - 1] === '--beside' ? `../skep-${commitOf(word)}` : word))
   return [`npm run ${script} --`, ...words.filter((word) => !INTERNAL.includes(word))].join(' ')

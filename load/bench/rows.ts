@@ -8,8 +8,9 @@ import type { Work } from '../udp/asks.ts'
 import type { Shape } from '../udp/model.ts'
 import { type Contender, OURS } from './contenders.ts'
 import { type SyncedWrites, syncedWrites } from './disk.ts'
+import { baseWork, type Field, openField } from './field.ts'
 import { type Measured, measure } from './measure.ts'
-import { baseWork, type Field, openField, playRounds, type Standing } from './rounds.ts'
+import { playRounds, type Standing } from './rounds.ts'
 import { median } from './table.ts'
 
 export type BenchSettings = {

@@ -4,7 +4,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { baseWork } from '../bench/rounds.ts'
+import { baseWork } from '../bench/field.ts'
 import { type Server, startServer } from '../bench/servers.ts'
 import { Generator } from '../udp/generator.ts'
 import type { Model } from '../udp/model.ts'

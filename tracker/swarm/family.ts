@@ -450,7 +450,7 @@ export class Family {
   }
 }
 
-/** Runs that do not overlap. In shared memory `copyWithin` leaves compiled code, which costs more than this. */
+/** Runs that do not overlap. In shared memory `copyWithin` leaves compiled code, which costs more. */
 function copyUnits(words: Int32Array, unitWords: number, from: number, to: number, count: number): void {
   const distance = (to - from) * unitWords
   for (let q = from * unitWords, end = (from + count) * unitWords; q < end; q++)
