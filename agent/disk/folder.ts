@@ -141,7 +141,7 @@ export class Folder {
         if (!skipped.has(file)) {
           await this.bringBack(file, keeps)
           back.push(file)
-        } else if ((await this.look(file)) === null) this.aside.add(file)
+        } else if (((await this.look(file))?.sizeBytes ?? 0n) === 0n) this.aside.add(file)
       }
     })
     return back

@@ -53,7 +53,7 @@ test('a preallocated file waits until all of it fits, and then nobody takes its 
   const opened = await begin(home, {}, new Disk({ preallocate: preallocator() }))
   t.after(() => end(opened))
   const first = fetch(opened, [3])
-  assert.match(String(await Promise.race([opened.heard.next('failed'), first])), /the disk is full/)
+  assert.match(String(await Promise.race([opened.heard.next('failed'), first])), /once there is room/)
   assert.equal(statSync(file).blocks, 0)
   rmSync(ballast)
   await first
@@ -63,4 +63,16 @@ test('a preallocated file waits until all of it fits, and then nobody takes its 
   rmSync(ballast)
   await fetch(opened, range(10, ALL))
   assert.ok(filesOf(home.folder, CONTENTS).equals(BYTES))
+})
+
+test('a file that cannot be preallocated holds up nothing once it is skipped', async (t) => {
+  const home = newHome()
+  if (!smallDisk(t, home.folder)) return t.skip('no right to mount a small disk')
+  writeFileSync(join(home.folder, 'ballast'), Buffer.alloc(DISK_BYTES - CONTENTS.files[0]!.lengthBytes / 2))
+  const opened = await begin(home, {}, new Disk({ preallocate: preallocator() }))
+  t.after(() => end(opened))
+  const first = fetch(opened, [3])
+  assert.match(String(await opened.heard.next('failed')), /needs 655360 bytes more/)
+  await opened.store.skip(new Set([0]))
+  await first
 })

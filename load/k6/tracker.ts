@@ -32,6 +32,8 @@ const exact =
 const TRIES = 10
 /** Peers of one message. */
 const TOGETHER = 1000
+/** They join over so long: all at once they would be a flood, and not be stored. */
+const FILL_MS = 50
 /** Beyond the bridge's own limit, so that it is the bridge that says what is lost. */
 const PATIENCE = '130s'
 const HOW = 'start `npx skep bench bridge` and set BRIDGE to the address that it prints, or use `npm run k6`'
@@ -71,7 +73,7 @@ export class Tracker extends Asking {
   async fill(peers: number, mix: Mix): Promise<void> {
     for (let firstPeer = 0; firstPeer < peers; firstPeer += TOGETHER)
       await this.many(Math.min(TOGETHER, peers - firstPeer), {
-        ...{ ...mix, firstPeer, event: 'started', latencies: 'none' },
+        ...{ ...mix, firstPeer, event: 'started', latencies: 'none', spreadMilliseconds: FILL_MS },
       })
     this.begin()
   }

@@ -1,6 +1,8 @@
 // A load keeps its connection IDs fresh whatever it sends: a tracker is silent to an old one.
 
 import assert from 'node:assert/strict'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
 import { test } from 'node:test'
 import { Asks } from './asks.ts'
 import { CONNECTING } from './in-flight.ts'
@@ -9,7 +11,10 @@ import { openSources } from './target.ts'
 import { Swarms } from './verify.ts'
 
 test('a preload that takes more than a minute asks for a new connection ID, once', async (t) => {
-  const discard = { address: '127.0.0.1', port: 9, family: 4 } as const
+  const silent = createSocket('udp4').bind(0, '127.0.0.1')
+  t.after(() => silent.close())
+  await once(silent, 'listening')
+  const discard = { ...silent.address(), family: 4 } as const
   const { io, homes } = await openSources(discard, [discard.address], { engine: 'auto', answerBytes: 64 })
   t.after(() => io.close())
   const model = buildModel({ torrents: 1, peers: 10, skew: 1, seeders: 0, seed: 1 })

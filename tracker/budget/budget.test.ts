@@ -151,3 +151,16 @@ test('a flood of little more than there is room for is held whole', () => {
   const { asked, refused } = play(10, { honest, slight }).slight!
   assert.ok(refused / asked > 0.9, `${refused} of ${asked} are held`)
 })
+
+test('clients that all come back at once, with ten torrents each, are no flood for long', () => {
+  const budget = new Budget(PER_SECOND, 1)
+  for (let ms = 0, client = 0; ms < 5000; ms++) {
+    budget.look(ms, 0)
+    budget.press()
+    for (const end = client + 2; client < end; client++)
+      for (let i = 0; i < 10; i++) {
+        const granted = budget.grants(address(70, client >> 8, client & 255, 1), 0, false, client * 10 + i, 1)
+        assert.ok(granted || ms < 1200, `refused after ${ms} ms`)
+      }
+  }
+})

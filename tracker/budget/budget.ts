@@ -21,9 +21,11 @@ const HEAVY = 64
 const LEAST = 16
 const FREE = 2 ** 30
 /**
- * Where even what everybody has free does not fit, as when a flood begins, an address has so much of it
- * within about this time, milliseconds.
+ * When a flood begins its addresses have no level yet. For so long, and not again before so long a calm, they
+ * are known by more than BURST requests within about BURST_MS; milliseconds.
  */
+const ONSET_MS = 1000
+const CALM_MS = 10_000
 const BURST = 3
 const BURST_MS = 200
 /** By how much what can be had is believed to rise with each look at which it was enough: twice in 1.4 s. */
@@ -76,6 +78,9 @@ export class Budget {
   /** Likewise, of each address for each torrent. */
   private readonly inSwarms: Levels
   private readonly torrents: Levels
+  /** When there began to be too little, and when there was last. */
+  private onsetMs = Number.NEGATIVE_INFINITY
+  private scarceMs = Number.NEGATIVE_INFINITY
   private lookedMs = -LOOK_MS
   /** The address that asked last asks for much itself. */
   private heavy = false
@@ -151,6 +156,10 @@ export class Budget {
     this.crowded = fitting < LEAST * this.unit
     // The addresses of a flood are spread around their level: half of it is below all of them.
     this.allowance = fitting === FREE ? FREE : Math.max(fitting >> 1, LEAST * this.unit)
+    if (this.scarce) {
+      if (nowMs - this.scarceMs > CALM_MS) this.onsetMs = nowMs
+      this.scarceMs = nowMs
+    }
     this.looks *= FADE
     for (let step = 0; step < STEPS; step++) this.lately[step]! *= FADE
     return true
@@ -196,7 +205,8 @@ export class Budget {
   grants(a0: number, a1: number, v6: boolean, torrent: number, cost: number): boolean {
     const who = v6 ? this.mix(a0, a1) : a0
     const address = this.addresses.charge(who, cost)
-    const bursts = this.bursts.charge(who, cost) > BURST * this.unit
+    const bursts =
+      this.bursts.charge(who, cost) > BURST * this.unit && this.lookedMs - this.onsetMs < ONSET_MS
     this.heavy = bursts || address > HEAVY * this.unit
     // In network order the first bytes are the low ones.
     const network = this.networks.charge(v6 ? this.mix(a0, a1 & 0xffff) : a0 & 0xffffff, cost)

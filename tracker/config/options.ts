@@ -225,9 +225,9 @@ export const OPTIONS: Options<ConfigKey> = {
     flag: 'flood-threshold',
     group: 'access',
     type: count('changes a second', 0, 10_000_000),
-    default: 20_000,
+    default: 40_000,
     sentence:
-      'New peers, completions and leaves a second that this replica takes from anybody. When more come, those of the addresses, networks and torrents with the most are answered, but not stored; 0: never.',
+      'New peers, completions and leaves a second that this replica takes from anybody. When more come, those of the addresses, networks and torrents with the most are answered, but not stored, and addresses that flood get no answer while others queue behind them; 0: never.',
   },
   udpWorkers: {
     flag: 'udp-workers',

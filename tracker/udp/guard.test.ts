@@ -95,7 +95,7 @@ test('a flood of joins is answered until others queue behind it; who wants the s
   const silenced = (ms: number, queuedBytes: number): boolean[] => {
     for (const end = nowMs + ms; nowMs < end; nowMs++) {
       budget.look(nowMs, 0)
-      guard.filled({ queuedBytes: () => queuedBytes })
+      guard.filled({ queuedBytes: () => queuedBytes, receiveBufferBytes: 1 << 24 })
       for (let i = 0; i < 100; i++)
         budget.grants(FLOOD | (((nowMs * 100 + i) % 1000) << 8), 0, false, TORRENT, 1)
     }

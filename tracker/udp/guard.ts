@@ -63,9 +63,10 @@ export class Guard {
   }
 
   /** A batch was full. In a flood of changes a few more like it are too long a wait for everybody else. */
-  filled(socket: Pick<UdpSocket, 'queuedBytes'>): void {
-    if (this.changes?.scarce === true && (socket.queuedBytes?.() ?? 0) > QUEUED_MOST_BYTES)
-      this.changes.press()
+  filled(socket: Pick<UdpSocket, 'queuedBytes' | 'receiveBufferBytes'>): void {
+    // The kernel lets twice the size of a buffer wait.
+    const mostBytes = Math.min(QUEUED_MOST_BYTES, 1.5 * socket.receiveBufferBytes)
+    if (this.changes?.scarce === true && (socket.queuedBytes?.() ?? 0) > mostBytes) this.changes.press()
   }
 
   /** More comes by a socket than this worker reads. */

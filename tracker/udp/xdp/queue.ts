@@ -27,6 +27,8 @@ import type { XdpPlace } from './attach.ts'
 import { Frames } from './frames.ts'
 
 const FRAME_BYTES = 2048
+/** As the kernel counts a small datagram in the buffer of a socket. */
+const COUNTED_BYTES = 768
 /** Powers of two. 6 MiB a queue: one fits into the memory that a process may lock by default. */
 const RECEIVE_FRAMES = 2048
 const SEND_FRAMES = 1024
@@ -99,8 +101,8 @@ export class XdpQueue {
   /** Frames to send from, by address. */
   private readonly free = new Int32Array(SEND_FRAMES)
   private freeCount = 0
-  /** More has come than was received. */
-  more = false
+  /** Frames that have come beyond those that were received. */
+  more = 0
 
   /** Takes over the bare socket of a queue. Throws when the kernel refuses a step, and closes it. */
   constructor(place: XdpPlace, queue: number, limits: XdpLimits) {
@@ -164,7 +166,7 @@ export class XdpQueue {
     const { words, entries, mask } = receiving
     const there = (Atomics.load(words, receiving.producer) - receiving.at) | 0
     const n = Math.min(there, four.inbox.slots)
-    this.more = there > n
+    this.more = there - n
     if (n === 0) return
     for (let i = 0; i < n; i++) frames.readAhead(words[entries + ((receiving.at + i) & mask) * 4]!)
     for (let i = 0; i < n; i++) {
@@ -260,8 +262,7 @@ class Side implements UdpSocket {
   readonly fd: number
   readonly family: 4 | 6
   readonly port: number
-  /** As the kernel counts small datagrams in the buffer of a socket. */
-  readonly receiveBufferBytes = RECEIVE_FRAMES * 768
+  readonly receiveBufferBytes = RECEIVE_FRAMES * COUNTED_BYTES
   readonly inbox: Inbox
   readonly outbox: Outbox
   readonly sendErrors = 0
@@ -280,7 +281,11 @@ class Side implements UdpSocket {
   }
 
   get moreWaits(): boolean {
-    return this.queue.more
+    return this.queue.more > 0
+  }
+
+  queuedBytes(): number {
+    return this.queue.more * COUNTED_BYTES
   }
 
   receive(): number {

@@ -33,6 +33,7 @@ export function becomeUser(attaches: boolean): void {
   } catch (cause) {
     throw new Error(`cannot become user ${user} (XDP_USER): it takes a known user and CAP_SETUID`, { cause })
   }
+  if (process.getuid!() === 0) throw new Error(`XDP_USER is ${user}: name a user who is not root`)
   changeSets((sets) => {
     const lock = sets[1]! & (1 << CAP_IPC_LOCK)
     const [first, second] = [(sets[1]! & RIGHTS[0]) | lock, sets[4]! & RIGHTS[1]]
