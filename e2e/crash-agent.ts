@@ -27,6 +27,8 @@ const HOST = '127.0.0.1'
 const TWICE_MOST = 0.02
 /** Of pieces that were not whole yet at a kill, or not yet written. */
 const FLIGHT_BYTES = 1024 * 1024
+/** Bytes a second. A limit lets a fifth of a second come at once, all of which is in flight then. */
+const RATE_MOST = 5e6
 /** A round comes to its kill while data flows, not later than this. */
 const FLOW_MS = 60_000
 const END_MS = 300_000
@@ -84,7 +86,7 @@ async function run({ rounds, bytes, seed }: Settings, folder: string): Promise<O
     mkdirSync(join(home, 'files'), { recursive: true })
     // So slow that each round has its part of the download. Nobody can dial the one that is killed, so that
     // all goes by the way that counts.
-    const more = i === 0 ? [] : ['--max-down', String(Math.ceil((bytes / rounds) * 2))]
+    const more = i === 0 ? [] : ['--max-down', String(Math.min(RATE_MOST, Math.ceil((bytes / rounds) * 2)))]
     const host = i === 0 ? HOST : '127.0.0.2'
     return { name, host, folder: home, ports: [ports[2 * i]!, ports[2 * i + 1]!], more }
   }) as [Home, Home]

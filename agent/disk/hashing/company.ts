@@ -5,6 +5,9 @@ import { lanesCount, lengthOf, type Parts, sumsOf } from './lanes.ts'
 
 /** How long pieces wait for another one: longer than the next one takes where it matters. */
 const COMPANY_MS = 10
+/** Pieces wait only where so much comes in so long: less costs little, and a crash loses what waits. */
+const FAST_BYTES = 16 * 1024 * 1024
+const FAST_MS = 400
 
 type Group = {
   readonly pieces: Parts[]
@@ -19,6 +22,9 @@ export class Company {
   /** By the length of their pieces. */
   private readonly groups = new Map<number, Group>()
   private timer: NodeJS.Timeout | null = null
+  private fast = false
+  private sinceMs = performance.now()
+  private sinceBytes = 0
 
   /** `parts` stay as they are until the answer. */
   sum(parts: Parts): Promise<Uint8Array> {
@@ -28,10 +34,22 @@ export class Company {
       this.groups.set(lengthBytes, group)
       group.grown = this.timer !== null
       group.answers.push(answer)
-      const fit = Math.max(2, Math.floor(this.bytesMost / lengthBytes))
+      const fit = this.isFast(lengthBytes) ? Math.max(2, Math.floor(this.bytesMost / lengthBytes)) : 1
       if (group.pieces.push(parts) >= Math.min(lanesCount(), fit)) this.hash(lengthBytes, group)
       else this.timer ??= setTimeout(this.look, COMPANY_MS)
     })
+  }
+
+  private isFast(moreBytes: number): boolean {
+    const nowMs = performance.now()
+    const late = nowMs - this.sinceMs > FAST_MS
+    this.sinceBytes += moreBytes
+    if (late || this.sinceBytes >= FAST_BYTES) {
+      this.fast = !late
+      this.sinceMs = nowMs
+      this.sinceBytes = 0
+    }
+    return this.fast
   }
 
   /** One timer for many pieces: a group that has grown since it was set waits for the next. */
