@@ -3,7 +3,7 @@
 // tracker.
 
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -103,6 +103,7 @@ async function run(options: Options): Promise<number> {
   const text = [
     printResults(results),
     printGoals(reached),
+    rows.has('http') ? http() : '',
     ...missing.map((why) => `left out: ${why}\n`),
   ].join('')
   process.stdout.write(`\n${machine()}\n${text}`)
@@ -116,7 +117,6 @@ async function run(options: Options): Promise<number> {
       options.json,
       `${JSON.stringify({ machine: machine(), date: new Date().toISOString(), ...raw }, null, 2)}\n`,
     )
-  if (rows.has('http')) await http()
   const failed = Object.values(results.shapes).flatMap(({ standings }) =>
     standings.filter(({ name, failed }) => name === OURS && failed !== undefined),
   )
@@ -160,11 +160,13 @@ async function measureAll(
 }
 
 /** The HTTP row has a program of its own. */
-async function http(): Promise<void> {
+function http(): string {
   const program = fileURLToPath(new URL('./bench/http.ts', import.meta.url))
-  if (!existsSync(program)) return
-  process.stdout.write('\nHTTP\n')
-  spawnSync(process.execPath, [program], { stdio: 'inherit', timeout: 180_000 })
+  const { stdout } = spawnSync(process.execPath, [program], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+    timeout: 300_000,
+  })
+  return `\nHTTP\n${stdout}`
 }
 
 async function main(args: string[]): Promise<number> {
