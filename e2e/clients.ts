@@ -88,7 +88,7 @@ type Outcome = { readonly name: string; readonly failure: string | undefined }
 
 const say = (line: string): void => void process.stdout.write(`${line}\n`)
 
-/** Everything at once, each part on hosts of its own. */
+/** Each part on hosts of its own. The failures, which mostly wait, go on beside all others. */
 async function all(options: Options): Promise<number> {
   const begun = performance.now()
   const { here: clients, missing } = clientsHere()
@@ -109,6 +109,8 @@ async function all(options: Options): Promise<number> {
     const given = { only, say, hosts: hosts.slice(2 * LANES + cluster), folder: join(folder, 'failures') }
     parts.push(playMatrix({ ...given, clients: clients.map(({ name }) => name) }))
   }
+  // Two dozen trackers that start at once are more than two slow cores can do in time.
+  const pairs = runs.length > 0 ? await playPairs(runs, options, folder, hosts) : []
   if (cluster > 0) {
     const given = { clients, only, say, folder: join(folder, 'cluster') }
     parts.push(playCluster({ ...given, hosts: hosts.slice(2 * LANES, 2 * LANES + cluster) }))
@@ -119,8 +121,7 @@ async function all(options: Options): Promise<number> {
   }
   if (near > 0)
     parts.push(playNear({ clients, only, say, hosts: hosts.slice(-near), folder: join(folder, 'near') }))
-  if (runs.length > 0) parts.push(playPairs(runs, options, folder, hosts))
-  const outcomes = (await Promise.all(parts)).flat()
+  const outcomes = [...pairs, ...(await Promise.all(parts)).flat()]
   const failed = outcomes.filter(({ failure }) => failure !== undefined)
   for (const { name, failure } of failed)
     say(`FAILED  ${name}\n${failure}\nagain:  npm run e2e:clients -- --only '${name}'`)
