@@ -229,7 +229,8 @@ class Field {
       const fault = told === undefined || heard ? undefined : faultOf(told, cell.look, first)
       await ended
       const plan = told?.nextSeconds
-      const soon = heard || (plan === undefined ? first !== 'interval' : plan <= SOON_SECONDS)
+      const due = heard || (plan === undefined ? first !== 'interval' : plan <= SOON_SECONDS)
+      const soon = due && !(await this.cameTooEarly(cell))
       const planned = plan === undefined ? '' : `${plan.toFixed(0)} s, `
       await this.comesBack(cell, soon).catch((error: Error) => {
         throw new Error(`${planned}${error.message}`)
@@ -243,6 +244,12 @@ class Field {
     } catch (error) {
       return { cell, said: 'FAILED', fault: (error as Error).message }
     }
+  }
+
+  /** The cause took so long to end that its second try has failed, too, and its third is far. */
+  private async cameTooEarly({ client, hash }: Cell): Promise<boolean> {
+    const told = await client.told?.(this.running.get(client)!.many, hash).catch(() => undefined)
+    return client.again !== undefined && told?.failed === true && (told.nextSeconds ?? 0) > SOON_SECONDS
   }
 
   /** Until the tracker counts it; by itself, or because somebody presses the button. */
