@@ -22,7 +22,8 @@ export function Later<Props extends object>({ load, ...props }: Props & { readon
   const [{ failed }, draw] = useState({ failed: false })
   const Screen = fetched.get(load) as ComponentType<Props> | undefined
   useEffect(() => {
-    if (fetched.has(load)) return
+    // What was drawn counts, not what is there now: a screen fetched ahead may have come in between.
+    if (Screen !== undefined) return
     fetchScreen(load).then(
       () => draw({ failed: false }),
       () => {
