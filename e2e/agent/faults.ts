@@ -6,8 +6,9 @@ import { join } from 'node:path'
 import { serving } from '../cluster-life.ts'
 import { Replicas } from '../cluster-replicas.ts'
 import { until } from '../processes.ts'
+import { scrape } from '../scrape.ts'
 import type { Scenario } from './scenarios.ts'
-import { detailsOf, rowOf, UDP_PORT } from './scene.ts'
+import { rowOf, UDP_PORT } from './scene.ts'
 
 const BYTES = 64 << 20
 /** So that there is a middle. */
@@ -65,7 +66,7 @@ const leaderKilled: Scenario = {
       await scene.seeded(shared.infoHash, leader.seat.address)
       const more = ['--dht', 'off', '--lsd', 'off', '--max-down', String(RATE)]
       const leecher = await scene.agent('leecher', 1, { more })
-      const torrent = await leecher.remote.add(shared.torrent)
+      await leecher.remote.add(shared.torrent)
       const arrived = async (): Promise<number> => (await rowOf(leecher)).downloadedBytes
       const reach = (part: number): Promise<true> =>
         until(`${100 * part} % is here`, HALF_MS, async () =>
@@ -81,12 +82,12 @@ const leaderKilled: Scenario = {
       await replicas.kill(leader)
       const after = await timed(0.8)
       await scene.downloaded(leecher, shared)
-      // `completed` went to one that lives.
-      await scene.seeded(shared.infoHash, others[0]!.seat.address)
-      const { trackers = [] } = await detailsOf(leecher, torrent, 'trackers')
-      const working = trackers.filter(({ state }) => state === 'working').length
-      const said = `${(before / 1e3).toFixed(2)} MB/s before, ${(after / 1e3).toFixed(2)} after; ${working} of ${trackers.length} trackers work`
-      if (after < before * (1 - DIP_MOST) || working === 0) throw new Error(said)
+      await until('a replica that lives has heard of the completed download', HALF_MS, async () => {
+        const counts = await scrape(others[0]!.seat.address, UDP_PORT, shared.infoHash)
+        return counts?.seeders === 2 || undefined
+      })
+      const said = `${(before / 1e3).toFixed(2)} MB/s before, ${(after / 1e3).toFixed(2)} after; the others count two seeders`
+      if (after < before * (1 - DIP_MOST)) throw new Error(said)
       return said
     } finally {
       await replicas.end()
