@@ -90,7 +90,7 @@ async function sizeOf(
     await running.server.stop()
     const place = join(running.dataDir, 'data/replica')
     const disk = { logBytes: bytesIn(join(place, 'store')), snapshotBytes: bytesIn(join(place, 'snapshots')) }
-    return {
+    const size = {
       torrents,
       peers,
       answersPerSecond,
@@ -100,6 +100,8 @@ async function sizeOf(
       ...disk,
       failed: failed ?? standing?.failed,
     }
+    say(rowOf(size).join('  '))
+    return size
   } finally {
     await field.stop()
   }
@@ -120,7 +122,7 @@ async function byReplicas(folder: string): Promise<[number, number, number, numb
   // Replicas share all cores.
   unpin()
   for (const replicas of REPLICAS) {
-    const [saturated] = await joinRows({ ...settings, replicas })
+    const [saturated] = await joinRows({ ...settings, replicas }, 1)
     joins.push([replicas, saturated!.joinsPerSecond, saturated!.cpuUsPerJoin, saturated!.p99Ms])
   }
   return joins

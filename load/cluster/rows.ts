@@ -140,9 +140,9 @@ async function leaderAlone({ cluster, loads }: Side): Promise<Side> {
 
 /**
  * First joins of new peers: as many as go through, and at a fixed rate; asked of the leader alone, and of
- * all.
+ * all. `most`: only so many of these rows.
  */
-export function joinRows(settings: ClusterSettings): Promise<LoadRow[]> {
+export function joinRows(settings: ClusterSettings, most = 4): Promise<LoadRow[]> {
   settings.say('== first joins, every one committed')
   const saturated = clusterWork(1000, { window: SATURATED_WINDOW })
   const fixed = { ...saturated, window: RATE_WINDOW, burst: RATE_BURST, rate: HALF_RATE }
@@ -157,7 +157,7 @@ export function joinRows(settings: ClusterSettings): Promise<LoadRow[]> {
       [`${HALF_RATE}/s offered to the leader`, leaders, fixed],
     ] as const) {
       const [own, beside] = await inTurns(name, asked, work, settings)
-      rows.push({ ...own!, beside })
+      if (rows.push({ ...own!, beside }) === most) break
     }
     return rows
   }
