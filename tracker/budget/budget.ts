@@ -25,7 +25,7 @@ const FREE = 2 ** 30
  * are known by more than BURST requests within about BURST_MS; milliseconds.
  */
 const ONSET_MS = 1000
-const CALM_MS = 10_000
+const CALM_MS = 2000
 const BURST = 3
 const BURST_MS = 200
 /** By how much what can be had is believed to rise with each look at which it was enough: twice in 1.4 s. */
