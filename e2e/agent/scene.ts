@@ -4,7 +4,7 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { Remote } from '@skep/load/agent/remote.ts'
-import type { Details, DetailsPart, TorrentRow } from '@skep/wire/control.ts'
+import type { TorrentRow } from '@skep/wire/control.ts'
 import { isThere } from '../clients/pairs.ts'
 import { type Client, LIBTORRENT } from '../clients/programs.ts'
 import { type Host, HUB_4 } from '../network.ts'
@@ -180,6 +180,3 @@ export async function rowOf(agent: Agent, infoHash?: string): Promise<TorrentRow
   if (row.state === 'failed') throw new Error(`${agent.name}: ${row.problem}`)
   return row
 }
-
-export const detailsOf = (agent: Agent, torrent: string, ...parts: DetailsPart[]): Promise<Details> =>
-  agent.remote.ask({ command: 'show', torrent, parts })

@@ -69,11 +69,12 @@ const MODES = ['off', 'optional', 'required'] as const
 
 for (const [way, open] of Object.entries(WAYS)) {
   test(`${way}: who is served, who is not, and what is stored`, async (t) => {
-    const door = await open(t)
-    const tickets = issue(door)
     let n = 0
-    let stored = 0
     for (const mode of MODES) {
+      // A tracker for each: browsers that a milder mode let in are turned out at some moment of a stricter.
+      const door = await open(t)
+      const tickets = issue(door)
+      let stored = 0
       door.set({ tickets: mode })
       for (const [name, expected] of Object.entries(CASES)) {
         const wanted = REFUSALS[mode === 'off' ? 0 : expected[mode]]
