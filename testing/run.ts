@@ -17,8 +17,10 @@ const FOLDERS = '{cli,wire,raft,tracker,agent,pwa,operator,charts,testing,load,e
 /** Who loads one of these has sockets, threads, processes or native code, which neighbours would feel. */
 const OUTSIDE =
   /^(node:(net|tls|http|http2|dgram|dns|child_process|worker_threads|cluster)|koffi|lmdb|classic-level|pino)$/
-/** A file that takes longer waits for what does not come, milliseconds. */
-const FILE_MS = 600_000
+/** A test that takes longer waits for what does not come, milliseconds. */
+const TEST_MS = 400_000
+/** One that is given up leaves its sockets open, which keep its process: after such a silence it is ended. */
+const SILENCE_MS = TEST_MS + 60_000
 /** Files of `npm test` at once: most of their time they wait for timers, sockets and disks. */
 const AT_ONCE = availableParallelism() + 1
 /** Slow files at once, beside those that share a process: more, and leaders are missed that are there. */
@@ -78,13 +80,15 @@ type End = { ok: boolean; counts: Counts }
 
 /** Runs node:test; prints what it says but for its counts: as it comes, or `whole`, once it has ended. */
 function run(paths: readonly string[], flags: readonly string[], whole = false): Promise<End> {
-  const args = ['--test', '--test-reporter=spec', `--test-timeout=${FILE_MS}`, ...flags, ...paths]
+  const args = ['--test', '--test-reporter=spec', `--test-timeout=${TEST_MS}`, ...flags, ...paths]
   // Each process loads much of the same: what it became is kept.
   const env = { NODE_COMPILE_CACHE: join(ROOT, 'node_modules/.cache/compiled'), ...process.env }
   const child = spawn(process.execPath, args, { cwd: ROOT, env, stdio: ['ignore', 'pipe', 'inherit'] })
   const counts: Counts = {}
   let rest = ''
+  const silence = setTimeout(() => child.kill(), SILENCE_MS)
   child.stdout.setEncoding('utf8').on('data', (text: string) => {
+    silence.refresh()
     rest += text
     if (!whole) flush()
   })
@@ -97,6 +101,7 @@ function run(paths: readonly string[], flags: readonly string[], whole = false):
   }
   return new Promise((done) =>
     child.once('close', (code, signal) => {
+      clearTimeout(silence)
       flush()
       process.stdout.write(rest)
       const ok = code === 0 && (counts.tests ?? 0) > 0

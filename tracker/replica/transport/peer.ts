@@ -206,13 +206,14 @@ export class PeerWay {
     const { peer, counters } = this
     const state = this.state()
     const bad = this.links.find((l) => l.state !== 'up')
+    const certified = this.links.every((l) => l.way?.by === 'certificate')
     const heard = Number.isFinite(this.heardMs) ? this.o.now() - this.heardMs : null
     return {
       id: peer.id,
       name: peer.name,
       address: addressText(peer.address),
       state,
-      detail: detailOf(state, bad, this.links[CONTROL]!.way),
+      detail: detailOf(state, bad, certified),
       lastError: this.links.find((l) => l.lastError !== '')?.lastError ?? '',
       rttMs: this.rttMs,
       level: this.level,
@@ -297,8 +298,8 @@ export class PeerWay {
   }
 }
 
-const detailOf = (state: PeerState, link: Link | undefined, way: Way | undefined): string => {
-  if (state === 'connected') return way?.by === 'certificate' ? 'connected by certificate' : 'connected'
+const detailOf = (state: PeerState, link: Link | undefined, certified: boolean): string => {
+  if (state === 'connected') return certified ? 'connected by certificate' : 'connected'
   if (state === 'cut') return 'cut by a fault on request; heals by itself'
   const reason = link?.lastError === '' || link === undefined ? '' : `: ${link.lastError}`
   if (state !== 'refused')
