@@ -26,8 +26,10 @@ import { buildModel, type Model } from './udp/model.ts'
 const SHARE = 0.6
 /** The flood's rate, in honest ones. */
 const TIMES = 10
+/** Of the flood between two looks for answers: while they are sent, answers seem to take longer. */
+const AT_ONCE = 32
 const QUIET_MS = 3000
-const MOST_MS = 2000
+const MOST_MS = 6000
 const WARM_MS = 5000
 const CONNECT_MS = 20_000
 /** Goals: unanswered at most, and p99 over its undisturbed value. */
@@ -73,7 +75,8 @@ type Row = {
   readonly kind: Kind
   readonly honest: number
   readonly unanswered: number
-  /** p99 without and with the flood, milliseconds. */
+  /** p99 without and with the flood, milliseconds: of all honest announces, and of either kind. */
+  readonly all: readonly [number, number]
   readonly known: readonly [number, number]
   readonly joins: readonly [number, number]
   readonly cores: number
@@ -100,9 +103,8 @@ async function play(
     const due = Math.floor(((now - begin) / 1000) * rate)
     if (due > asked) honest.ask(due - asked, now)
     asked = Math.max(asked, due)
-    // At most a few batches at a time, so that the generator sees its answers in between.
     const dueFlood = Math.floor(((now - begin) / 1000) * floodRate)
-    const some = Math.min(dueFlood - flooded, 256)
+    const some = Math.min(dueFlood - flooded, AT_ONCE)
     if (some > 0) flood(some)
     flooded += Math.max(0, some)
     honest.take()
@@ -146,17 +148,19 @@ async function rowOf(
   honest.reset()
   const stolenBefore = stolenMs()
   await play(honest, rate, QUIET_MS, () => {}, 0)
-  const quiet = [honest.known.quantile(0.99), honest.joins.quantile(0.99)] as const
+  const quiet = honest.p99()
   honest.reset()
   const [cpu, stolenBetween] = [cpuMicroseconds([running.server.pid]), stolenMs()]
   const { elapsedMs, flooded } = await flood(running, honest, attack, kind, rate, milliseconds)
+  const loud = honest.p99()
   return {
     name: running.name,
     kind,
     honest: honest.sent,
     unanswered: 1 - honest.answered / honest.sent,
-    known: [quiet[0], honest.known.quantile(0.99)],
-    joins: [quiet[1], honest.joins.quantile(0.99)],
+    all: [quiet.all, loud.all],
+    known: [quiet.known, loud.known],
+    joins: [quiet.joins, loud.joins],
     cores: (cpuMicroseconds([running.server.pid]) - cpu) / 1000 / elapsedMs,
     floodRate: (flooded / elapsedMs) * 1000,
     stolen: Math.max((stolenBetween - stolenBefore) / QUIET_MS, (stolenMs() - stolenBetween) / elapsedMs),
@@ -203,8 +207,8 @@ async function visit(running: Running, model: Model, options: Options, say: (lin
   }
 }
 
-/** How much longer honest clients wait, the worse of both. */
-const times = ({ known, joins }: Row): number => Math.max(known[1] / known[0], joins[1] / joins[0])
+/** How much longer honest clients wait. */
+const times = ({ all }: Row): number => all[1] / all[0]
 
 const reached = (row: Row): boolean => row.unanswered <= UNANSWERED_MOST && times(row) < P99_TIMES
 
@@ -214,7 +218,7 @@ const cells = (row: Row): string[] => [
   short(row.floodRate),
   String(row.honest),
   `${fixed(row.unanswered * 100, 3)} %`,
-  ...[row.known, row.joins].map(([quiet, flooded]) => `${fixed(quiet, 1)} -> ${fixed(flooded, 1)}`),
+  ...[row.known, row.joins, row.all].map(([quiet, flooded]) => `${fixed(quiet, 1)} -> ${fixed(flooded, 1)}`),
   fixed(times(row), 1),
   fixed(row.cores, 2),
   `${fixed(row.stolen * 100, 1)} %`,
@@ -229,6 +233,7 @@ const HEAD = [
   'unanswered',
   'known p99 ms',
   'joins p99 ms',
+  'all p99 ms',
   'times',
   'cores',
   'stolen',

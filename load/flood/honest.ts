@@ -23,8 +23,8 @@ const PORT = 6881
 
 export class Honest {
   /** Of announces that say "still here", and of joins, which wait for a disk where they are kept. */
-  readonly known = new Latency()
-  readonly joins = new Latency()
+  private readonly known = new Latency()
+  private readonly joins = new Latency()
   sent = 0
   answered = 0
   private readonly crowd: Crowd
@@ -170,6 +170,14 @@ export class Honest {
       this.announce(i, p, this.remember(p, now), 0)
     }
     this.sent += this.crowd.send(n)
+  }
+
+  /** Since `reset`, milliseconds. */
+  p99(): { all: number; known: number; joins: number } {
+    const all = new Latency()
+    all.merge(this.known)
+    all.merge(this.joins)
+    return { all: all.quantile(0.99), known: this.known.quantile(0.99), joins: this.joins.quantile(0.99) }
   }
 
   reset(): void {

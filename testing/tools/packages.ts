@@ -10,7 +10,8 @@ import { cached, keyOf } from './cache.ts'
 export const LIBTORRENT_VERSION = '2.1.1'
 /** The last whose module of uTP proxies still have. */
 const ANACROLIX_VERSION = 'v1.59.1'
-const BUILD_MS = 10 * 60_000
+const RQBIT_VERSION = '9.1.0'
+const BUILD_MS = 60 * 60_000
 /** An unreachable index is given up after so long. */
 const PIP_MS = 120_000
 
@@ -41,16 +42,28 @@ export async function anacrolixProgram(): Promise<string> {
   const version = ANACROLIX_VERSION
   const folder = await cached(`anacrolix-torrent-${version}`, async (folder) => {
     process.stderr.write(`building anacrolix/torrent ${version} with go, once\n`)
-    const done = spawnSync('go', ['install', `github.com/anacrolix/torrent/cmd/torrent@${version}`], {
-      encoding: 'utf8',
-      // uTP in C, which current compilers refuse, is not wanted.
-      env: { ...process.env, GOBIN: folder, CGO_ENABLED: '0' },
-      timeout: BUILD_MS,
-    })
-    if (done.error !== undefined) throw done.error
-    if (done.status !== 0) throw new Error(done.stderr.trim().split('\n').at(-1))
+    // uTP in C, which current compilers refuse, is not wanted.
+    const env = { GOBIN: folder, CGO_ENABLED: '0' }
+    build('go', ['install', `github.com/anacrolix/torrent/cmd/torrent@${version}`], env)
   })
   return join(folder, 'torrent')
+}
+
+/** The program of the crate rqbit, without its page. Rejects with the build's last words. */
+export async function rqbitProgram(): Promise<string> {
+  const folder = await cached(`rqbit-${RQBIT_VERSION}`, async (folder) => {
+    process.stderr.write(`building rqbit ${RQBIT_VERSION} with cargo, once: some ten minutes\n`)
+    const features = ['--no-default-features', '--features', 'default-tls']
+    const args = ['install', `rqbit@${RQBIT_VERSION}`, '--locked', '--root', folder, ...features]
+    build('cargo', args, {})
+  })
+  return join(folder, 'bin', 'rqbit')
+}
+
+function build(tool: string, args: readonly string[], env: NodeJS.ProcessEnv): void {
+  const done = spawnSync(tool, args, { encoding: 'utf8', env: { ...process.env, ...env }, timeout: BUILD_MS })
+  if (done.error !== undefined) throw done.error
+  if (done.status !== 0) throw new Error(done.stderr.trim().split('\n').at(-1))
 }
 
 /** The folder of the package, for the Python that is here. */

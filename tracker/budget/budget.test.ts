@@ -156,7 +156,6 @@ test('clients that all come back at once, with ten torrents each, are no flood f
   const budget = new Budget(PER_SECOND, 1)
   for (let ms = 0, client = 0; ms < 5000; ms++) {
     budget.look(ms, 0)
-    budget.press()
     for (const end = client + 2; client < end; client++)
       for (let i = 0; i < 10; i++) {
         const granted = budget.grants(address(70, client >> 8, client & 255, 1), 0, false, client * 10 + i, 1)

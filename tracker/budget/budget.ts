@@ -6,6 +6,7 @@
 
 import { addressClass4, addressClass6, PUBLIC } from '../swarm/address.ts'
 import { EPOCH_MS, Levels } from './levels.ts'
+import { Senders } from './senders.ts'
 
 /** Whose change was not stored is asked to come again this soon, if the interval is longer, seconds. */
 export const HELD_SECONDS = 300
@@ -13,10 +14,6 @@ export const HELD_SECONDS = 300
 export const LOOK_MS = 20
 /** Longer than this between two looks: nothing was scarce, milliseconds. */
 const IDLE_MS = 1000
-/** After `press`, milliseconds. */
-const PRESSED_MS = 2000
-/** Level of an address that is left without an answer then: some ten changes a second. */
-const HEAVY = 64
 /** Nobody is held to less than this, and to nothing at `FREE`. */
 const LEAST = 16
 const FREE = 2 ** 30
@@ -34,11 +31,7 @@ const RISE = 1.01
 const FADE = 1 / 2
 /** Steps of levels in which it is counted: four an octave. */
 const STEPS = 32 * 4
-/**
- * A network (IPv4 /24, IPv6 /48) has as much as 8 addresses (/32, /64), a torrent as 128: a network has many
- * people, and half the world may want one torrent.
- */
-const NETWORK_SHIFT = 3
+/** A torrent has as much as 128 addresses: half the world may want it. */
 const TORRENT_SHIFT = 7
 
 /** While more requests wait than this there is not enough, whatever was granted. */
@@ -55,7 +48,7 @@ const PEER_LIFE_MS = 3_600_000
 const SWARM_MOST = 4096
 
 const ADDRESSES = 1 << 15
-const NETWORKS = 1 << 12
+const BURSTS = 1 << 12
 const TORRENTS = 1 << 12
 
 /** Null where nobody is ever held to anything. */
@@ -67,10 +60,9 @@ export class Budget {
   private allowance = FREE
   /** Those below LEAST alone ask for more than can be had. */
   private crowded = false
-  private readonly addresses: Levels
+  private readonly senders: Senders
   /** What each address has asked for just now. */
   private readonly bursts: Levels
-  private readonly networks: Levels
   /** Changes of each address in the life of a peer: at least as many as it has peers. */
   private readonly owners: Levels
   /** Most that an address may have of them; Infinity while there is room for all. */
@@ -82,9 +74,6 @@ export class Budget {
   private onsetMs = Number.NEGATIVE_INFINITY
   private scarceMs = Number.NEGATIVE_INFINITY
   private lookedMs = -LOOK_MS
-  /** The address that asked last asks for much itself. */
-  private heavy = false
-  private pressedMs = Number.NEGATIVE_INFINITY
   /** Cost that can be had between two looks, as far as is known, and the most that it is ever taken for. */
   private room: number
   private readonly most: number
@@ -97,49 +86,29 @@ export class Budget {
   /** Refused since it was made. */
   refused = 0
 
-  /** `perSecond`: cost that all together may have; `unit`: the cost that LEAST is counted in. */
-  constructor(perSecond: number, seed: number, unit = 1) {
+  /** `perSecond`: cost that all together may have. */
+  constructor(perSecond: number, seed: number) {
     this.most = (perSecond * LOOK_MS) / 1000
     this.room = this.most
-    this.unit = unit
-    this.seed = seed
-    this.addresses = new Levels(ADDRESSES, seed)
-    this.bursts = new Levels(NETWORKS, seed, BURST_MS)
-    this.networks = new Levels(NETWORKS, seed)
+    this.senders = new Senders(seed, EPOCH_MS)
+    this.bursts = new Levels(BURSTS, seed, BURST_MS)
     this.owners = new Levels(ADDRESSES, seed, PEER_LIFE_MS)
     this.inSwarms = new Levels(ADDRESSES, seed, PEER_LIFE_MS)
     this.torrents = new Levels(TORRENTS, seed)
   }
-
-  private readonly unit: number
-  private readonly seed: number
 
   /** Is anybody held to an allowance now? */
   get scarce(): boolean {
     return this.allowance !== FREE
   }
 
-  /** Others queue behind a flood: for a while its addresses are not worth an answer. */
-  press(): void {
-    this.pressedMs = this.lookedMs
-  }
-
-  /** After `grants` has said no: is it one of those? Not who only wants a torrent that others flood. */
-  get silenced(): boolean {
-    return this.heavy && this.lookedMs - this.pressedMs < PRESSED_MS
-  }
-
-  /**
-   * Once a batch. `waiting`: requests that were granted and not served yet. False: it is too early for
-   * another look.
-   */
-  look(nowMs: number, waiting: number): boolean {
+  /** Once a batch. `waiting`: requests that were granted and not served yet. */
+  look(nowMs: number, waiting: number): void {
     const passed = nowMs - this.lookedMs
-    if (passed < LOOK_MS) return false
+    if (passed < LOOK_MS) return
     this.lookedMs = nowMs
-    this.addresses.at(nowMs)
+    this.senders.at(nowMs)
     this.bursts.at(nowMs)
-    this.networks.at(nowMs)
     this.owners.at(nowMs)
     this.inSwarms.at(nowMs)
     this.torrents.at(nowMs)
@@ -153,16 +122,15 @@ export class Budget {
     this.age(nowMs)
     this.looks += looks
     const fitting = this.fitting(this.room * this.looks)
-    this.crowded = fitting < LEAST * this.unit
+    this.crowded = fitting < LEAST
     // The addresses of a flood are spread around their level: half of it is below all of them.
-    this.allowance = fitting === FREE ? FREE : Math.max(fitting >> 1, LEAST * this.unit)
+    this.allowance = fitting === FREE ? FREE : Math.max(fitting >> 1, LEAST)
     if (this.scarce) {
       if (nowMs - this.scarceMs > CALM_MS) this.onsetMs = nowMs
       this.scarceMs = nowMs
     }
     this.looks *= FADE
     for (let step = 0; step < STEPS; step++) this.lately[step]! *= FADE
-    return true
   }
 
   /** Levels are halved now and then. What was asked for moves with them, or a flood would pass for a look. */
@@ -187,15 +155,7 @@ export class Budget {
 
   /** Is this address held to its share now? For people. */
   holds(a0: number, a1: number, v6: boolean): boolean {
-    return this.scarce && this.addresses.of(v6 ? this.mix(a0, a1) : a0) > this.allowance
-  }
-
-  /** One word out of two, which nobody can choose. */
-  private mix(a: number, b: number): number {
-    let h = Math.imul(a ^ this.seed, 0x85ebca6b)
-    h ^= h >>> 13
-    h = Math.imul(h ^ b, 0xc2b2ae35)
-    return h ^ (h >>> 16)
+    return this.scarce && this.senders.charge(a0, a1, v6, 0) > this.allowance
   }
 
   /**
@@ -203,19 +163,15 @@ export class Budget {
    * its info_hash that others do not choose, 0: none.
    */
   grants(a0: number, a1: number, v6: boolean, torrent: number, cost: number): boolean {
-    const who = v6 ? this.mix(a0, a1) : a0
-    const address = this.addresses.charge(who, cost)
-    const bursts =
-      this.bursts.charge(who, cost) > BURST * this.unit && this.lookedMs - this.onsetMs < ONSET_MS
-    this.heavy = bursts || address > HEAVY * this.unit
-    // In network order the first bytes are the low ones.
-    const network = this.networks.charge(v6 ? this.mix(a0, a1 & 0xffff) : a0 & 0xffffff, cost)
+    const who = v6 ? this.senders.mix(a0, a1) : a0
+    const sender = this.senders.charge(a0, a1, v6, cost)
+    const bursts = this.bursts.charge(who, cost) > BURST && this.lookedMs - this.onsetMs < ONSET_MS
     const swarm = torrent === 0 ? 0 : this.torrents.charge(torrent, cost)
     if (torrent !== 0 && this.ownsTooMuch(who, torrent, a0, v6)) {
       this.refused++
       return false
     }
-    const level = Math.max(address, network >> NETWORK_SHIFT, swarm >> TORRENT_SHIFT)
+    const level = Math.max(sender, swarm >> TORRENT_SHIFT)
     this.lately[stepOf(level)]! += cost
     if (level > this.allowance || (bursts && this.crowded)) {
       this.refused++
@@ -226,7 +182,7 @@ export class Budget {
   }
 
   private ownsTooMuch(who: number, torrent: number, a0: number, v6: boolean): boolean {
-    const here = this.mix(who, torrent)
+    const here = this.senders.mix(who, torrent)
     if (this.owners.of(who) >= this.ownedMost) return true
     const full = this.inSwarms.of(here) >= SWARM_MOST
     if (full && (v6 ? addressClass6(a0, 0, 0, 1) : addressClass4(a0)) === PUBLIC) return true

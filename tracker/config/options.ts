@@ -227,7 +227,7 @@ export const OPTIONS: Options<ConfigKey> = {
     type: count('changes a second', 0, 10_000_000),
     default: 40_000,
     sentence:
-      'New peers, completions and leaves a second that this replica takes from anybody. When more come, those of the addresses, networks and torrents with the most are answered, but not stored, and addresses that flood get no answer while others queue behind them; 0: never.',
+      'New peers, completions and leaves a second that this replica takes from anybody. When more come, those of the addresses, networks and torrents with the most are answered, but not stored. Where datagrams queue, those of addresses that send much are served last. 0: neither.',
   },
   udpWorkers: {
     flag: 'udp-workers',

@@ -88,7 +88,9 @@ export const UDP_COUNTERS = [
   'localRefused',
   /** Datagrams from networks that are denied: silence. */
   'deniedNetwork',
-  /** Datagrams dropped unread, of who sends most, while more come than can be read: silence. */
+  /** Datagrams of those who send much that waited until others were answered. */
+  'servedLast',
+  /** Datagrams of those who send most that found no room to wait, since too many come: silence. */
   'overBudget',
   /** Changes of who asks for most, while there are too many: answered from the table, and not stored. */
   'notStored',
@@ -143,6 +145,7 @@ export const GROUP_ELSEWHERE = INDEX.groupElsewhere
 export const GROUP_BEFORE = INDEX.groupBefore
 export const LOCAL_REFUSED = INDEX.localRefused
 export const DENIED_NETWORK = INDEX.deniedNetwork
+export const SERVED_LAST = INDEX.servedLast
 export const OVER_BUDGET = INDEX.overBudget
 export const NOT_STORED = INDEX.notStored
 export const XDP_QUEUES_NOW = INDEX.xdpQueuesNow

@@ -1,4 +1,4 @@
-// Who is dropped unread: the denied always, the heaviest while this worker does not keep up, nobody else.
+// Whose datagrams are served at once, whose after them, and whose never.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,104 +7,110 @@ import { talkersBuffer } from '../budget/talkers.ts'
 import { allocate, limitsFor } from '../swarm/layout.ts'
 import { changeNetworks } from '../swarm/networks.ts'
 import { Store } from '../swarm/store.ts'
-import { counterBuffer, countsOf, DENIED_NETWORK, OVER_BUDGET } from './counters.ts'
+import { Backlog } from './backlog.ts'
+import { counterBuffer, countsOf, DENIED_NETWORK, OVER_BUDGET, SERVED_LAST } from './counters.ts'
 import { Guard } from './guard.ts'
-import { ADDRESS_WORDS, Inbox } from './slots.ts'
+import { ADDRESS_WORDS, Inbox, WAY_WORDS } from './slots.ts'
 
 const BATCH = 128
+const times = <T>(length: number, one: (i: number) => T): T[] => Array.from({ length }, (_, i) => one(i))
 
-function world(family: 4 | 6) {
+function world(family: 4 | 6, changesPerSecond = 1000) {
   const store = new Store(allocate(limitsFor(1 << 20, false), true))
   const counts = countsOf(counterBuffer())
-  const guard = new Guard(counts, store, { changesPerSecond: 1000, seed: 7, talkers: talkersBuffer() })
-  const inbox = new Inbox(family, BATCH)
+  const guard = new Guard(counts, store, { changesPerSecond, seed: 7, talkers: talkersBuffer() })
+  const [inbox, backlog] = [new Inbox(family, BATCH), new Backlog()]
   const from = new Uint8Array(inbox.from.buffer, inbox.from.byteOffset)
-  return {
-    guard,
-    counts,
-    deny: (...networks: string[]) => {
-      changeNetworks(store, 'add', 0, Buffer.concat(networks.map((text) => parseNetwork(text)!)))
-      guard.refresh(0)
-    },
-    /** Who of these is dropped, a datagram of `bytes` each? */
-    dropped: (addresses: readonly string[], bytes = 98): string[] => {
-      addresses.forEach((text, i) => {
-        const raw = parseNetwork(text)!
-        from.set(
-          family === 4 ? raw.subarray(16) : raw.subarray(4),
-          i * ADDRESS_WORDS * 4 + (family === 4 ? 4 : 8),
-        )
-        inbox.lengths[i * 16 + 14] = bytes
-      })
-      guard.drop(inbox, addresses.length)
-      return addresses.filter((_, i) => inbox.lengths[i * 16 + 14]! < 0)
-    },
+  const sent: string[] = []
+  /** These send an announce each; whose are served in that turn? */
+  const turn = (addresses: readonly string[], nowMs = 0): string[] => {
+    addresses.forEach((text, i) => {
+      const raw = parseNetwork(text)!.subarray(family === 4 ? 16 : 4)
+      from.set(raw, i * ADDRESS_WORDS * 4 + (family === 4 ? 4 : 8))
+      inbox.lengths[i * 16 + 14] = 98
+      inbox.words[i * inbox.strideWords] = sent.push(text) - 1
+    })
+    const n = guard.sort(inbox, addresses.length, addresses.length === BATCH, backlog, nowMs)
+    const served = times(n, (i) => i).filter((i) => inbox.lengths[i * 16 + 14]! >= 0)
+    return served.map((i) => sent[inbox.words[i * inbox.strideWords]!]!)
   }
+  const rest = (): string[] => {
+    const served: string[] = []
+    while (backlog.count > 0) served.push(...turn([]))
+    return served
+  }
+  const deny = (...networks: string[]): void => {
+    changeNetworks(store, 'add', 0, Buffer.concat(networks.map((text) => parseNetwork(text)!)))
+    guard.refresh(0)
+  }
+  return { counts, turn, rest, deny }
 }
 
-test('datagrams from denied networks, also of IPv4 clients on a socket of both families', () => {
+test('datagrams from denied networks are dropped, also of IPv4 clients on a socket of both families', () => {
   const four = world(4)
-  assert.equal(four.guard.active, false)
   four.deny('192.0.2.0/24')
-  assert.equal(four.guard.active, true)
-  assert.deepEqual(four.dropped(['192.0.2.7', '192.0.3.7', '10.0.0.1']), ['192.0.2.7'])
+  assert.deepEqual(four.turn(['192.0.2.7', '192.0.3.7', '10.0.0.1']), ['192.0.3.7', '10.0.0.1'])
   const both = world(6)
   both.deny('192.0.2.0/24', '2001:db8::/32')
-  assert.deepEqual(both.dropped(['192.0.2.7', '2001:db8::7', '2001:db9::7', '10.0.0.1']), [
-    '192.0.2.7',
-    '2001:db8::7',
-  ])
+  const served = both.turn(['192.0.2.7', '2001:db8::7', '2001:db9::7', '10.0.0.1'])
+  assert.deepEqual(served, ['2001:db9::7', '10.0.0.1'])
   assert.equal(both.counts[DENIED_NETWORK], 2)
 })
 
-for (const family of [4, 6] as const)
-  test(`who sends most is dropped while the worker is behind, and not afterwards (IPv${family})`, () => {
-    const { guard, dropped, counts } = world(family)
-    const address = (a: number, b: number, c: number): string =>
-      family === 4 ? `${a}.${b}.${c}.1` : `2001:${a}:${b}:${c}::1`
-    let nowMs = 1000
-    let honest = 0
-    const play = (seconds: number): string[] => {
-      const gone: string[] = []
-      for (const end = nowMs + seconds * 1000; nowMs < end; nowMs += 5) {
-        guard.fellBehind(nowMs)
-        guard.look(nowMs)
-        const some = Array.from({ length: 20 }, () => address(10, honest & 255, honest++ >> 8))
-        const heavy = Array.from({ length: 100 }, (_, i) => address(20, i, 1))
-        gone.push(...dropped([...some, ...heavy]))
-      }
-      return gone
-    }
-    const gone = play(2)
-    assert.ok(gone.length > 20_000, `${gone.length} of 40,000 dropped`)
-    const heavy = family === 4 ? '20.' : '2001:20:'
-    assert.ok(gone.every((text) => text.startsWith(heavy)))
-    assert.equal(counts[OVER_BUDGET], gone.length)
-    guard.look(nowMs + 10_000)
-    assert.equal(guard.active, true)
-    guard.look(nowMs + 30_000)
-    assert.equal(guard.active, false)
-  })
+for (const family of [4, 6] as const) {
+  const address = (a: number, network: number, host = 1): string =>
+    family === 4 ? `${a}.${network >> 8}.${network & 255}.${host}` : `20${a}:1:${network}:${host}::1`
 
-test('a flood of joins is answered until others queue behind it; who wants the same torrent always is', () => {
-  const { guard } = world(4)
-  const budget = guard.changes!
-  const [FLOOD, TORRENT] = [20, 5]
-  let nowMs = 1000
-  /** Whether the flood and a newcomer, both held, are left without an answer after so long. */
-  const silenced = (ms: number, queuedBytes: number): boolean[] => {
-    for (const end = nowMs + ms; nowMs < end; nowMs++) {
-      budget.look(nowMs, 0)
-      guard.filled({ queuedBytes: () => queuedBytes, receiveBufferBytes: 1 << 24 })
-      for (let i = 0; i < 100; i++)
-        budget.grants(FLOOD | (((nowMs * 100 + i) % 1000) << 8), 0, false, TORRENT, 1)
-    }
-    return [FLOOD, 30 | (nowMs << 8)].map((address) => {
-      assert.equal(budget.grants(address, 0, false, TORRENT, 1), false)
-      return budget.silenced
+  for (const [what, flood] of [
+    ['a few addresses', times(100, (i) => address(20, i % 10))],
+    ['one network', times(100, (i) => address(20, 0, i))],
+  ] as const)
+    test(`a flood from ${what} waits for all others, and loses nothing while it fits (IPv${family})`, () => {
+      const { turn, rest, counts } = world(family)
+      const served = turn(flood)
+      const honest = times(28, (i) => address(10, i))
+      const now = turn([...flood, ...honest])
+      assert.deepEqual(now.slice(4), honest)
+      assert.deepEqual([...served, ...now.slice(0, 4), ...rest()], [...flood, ...flood])
+      assert.ok(counts[SERVED_LAST]! > 100)
+      assert.deepEqual(turn([...flood.slice(0, 10), ...honest], 10_000).length, 38, 'it is forgiven')
     })
+
+  test(`what does not fit is of those who send most, not of a busy shared address (IPv${family})`, () => {
+    const { turn, rest, counts } = world(family)
+    const shared = address(30, 1)
+    const batch = [...times(BATCH - 1, (i) => address(20, i % 8)), shared]
+    const served = [...times(300, (ms) => turn(batch, ms)).flat(), ...rest()]
+    assert.equal(served.filter((text) => text === shared).length, 300)
+    assert.ok(counts[OVER_BUDGET]! > 10_000)
+    assert.equal(served.length + counts[OVER_BUDGET]!, 300 * BATCH)
+  })
+}
+
+test('without a threshold nobody waits for anybody', () => {
+  assert.equal(world(4, 0).turn(times(BATCH, () => '192.0.2.7')).length, BATCH)
+})
+
+test('a backlog gives back every byte of a datagram and of its way, also around its end and when full', () => {
+  const [inbox, backlog] = [new Inbox(6, 2, undefined, { wayWords: WAY_WORDS }), new Backlog()]
+  const slot = (i: number) => [
+    inbox.bytes.subarray(i * inbox.strideWords * 4).subarray(0, inbox.lengths[i * 16 + 14]),
+    ...[inbox.from, inbox.control, inbox.ways].map((all) =>
+      all.subarray((i * all.length) / 2, ((i + 1) * all.length) / 2),
+    ),
+  ]
+  const write = (n: number): void => {
+    inbox.lengths[14] = (n * 37) % 1501
+    for (const [k, part] of slot(0).entries()) part.fill(n + k)
   }
-  assert.deepEqual(silenced(1000, 200_000), [false, false])
-  assert.deepEqual(silenced(100, 1_000_000), [true, false])
-  assert.deepEqual(silenced(3000, 0), [false, false])
+  let [pushed, shifted] = [0, 0]
+  while (shifted < 10_000) {
+    write(pushed)
+    if (backlog.push(inbox, 0, 1)) pushed++
+    else {
+      backlog.shift(inbox, 1)
+      write(shifted++)
+      assert.deepEqual(slot(1), slot(0))
+    }
+  }
 })

@@ -1,26 +1,35 @@
-// What is dropped before anything is looked at but the sender: datagrams from denied networks; and while more
-// come than can be read, those of whoever sends most. Refuses: to look at a datagram while no network is
-// denied and this worker keeps up.
+// What is decided by a datagram's sender alone: those from denied networks are dropped, and where datagrams
+// queue, those of whoever sends much wait in a backlog until the others are answered. Reading one costs a
+// fifth of answering it, so the kernel's queue, which is one for all, stays short. Refuses: to look at a
+// datagram while no network is denied and nothing queues; to drop what there is time for.
 
-import { Budget, budgetOf } from '../budget/budget.ts'
+import { type Budget, budgetOf } from '../budget/budget.ts'
+import { Senders } from '../budget/senders.ts'
 import { DENIED, HELD, SERVED, Talkers } from '../budget/talkers.ts'
 import { DeniedNetworks } from '../swarm/networks.ts'
 import type { Store } from '../swarm/store.ts'
-import { type Counts, DENIED_NETWORK, OVER_BUDGET } from './counters.ts'
+import type { Backlog } from './backlog.ts'
+import { type Counts, DENIED_NETWORK, OVER_BUDGET, SERVED_LAST } from './counters.ts'
 import { ADDRESS_WORDS, type Inbox } from './slots.ts'
-import type { UdpSocket } from './socket.ts'
 import { ANNOUNCE } from './words.ts'
 
-/** Senders are watched for so long after the last time, milliseconds. */
+/** A batch of so many datagrams has queued: senders are watched from then on, for so many milliseconds. */
+const QUEUED = 16
 const WATCH_MS = 20_000
-/** Bytes of requests, in 32s: sixteen times these an address has free, some twenty announces in seconds. */
-const UNIT = 5
-/** Of a receive buffer: some hundred datagrams. */
-const QUEUED_MOST_BYTES = 512 * 1024
-/** Length of a datagram that was dropped: the packet's code passes it over. */
+/** What a sender has sent is halved this often, milliseconds. */
+const EPOCH_MS = 500
+/** Up to this level a sender is served at once. A datagram counts 1, and 1 more for each 256 bytes. */
+const LIGHT = 3
+/** So much of the others is served in a turn: where the socket is empty, and where more waits in it. */
+const SHARE = 32
+const PRESSED_SHARE = 4
+/** Lengths of datagrams that are gone from their slots: the packet's code passes them over. */
 const DROPPED = -1
+const SET_ASIDE = -2
 /** Word 2 of an IPv4-mapped address. */
 const MAPPED = -65536
+
+const costOf = (bytes: number): number => 1 + (bytes >> 8)
 
 export type GuardOptions = {
   /** From which on those who ask for most are held to a share; 0: never. */
@@ -30,18 +39,13 @@ export type GuardOptions = {
 }
 
 export class Guard {
-  /** Datagrams are to be shown to `drop`. */
-  active = false
-  /** Of changes. */
+  /** Of changes; null: nobody is ever held to a share, or served last. */
   readonly changes: Budget | null
   private readonly talkers: Talkers
-  /** Null: nobody is ever held to a share. */
-  private readonly budget: Budget | null
+  private readonly senders: Senders
   private readonly denied: DeniedNetworks
   private readonly counts: Counts
-  private behindMs = Number.NEGATIVE_INFINITY
-  private behind = false
-  private watching = false
+  private queuedMs = Number.NEGATIVE_INFINITY
   private a0 = 0
   private a1 = 0
   private turn = 0
@@ -49,9 +53,8 @@ export class Guard {
   constructor(counts: Counts, store: Store, { changesPerSecond, seed, talkers }: GuardOptions) {
     this.counts = counts
     this.denied = new DeniedNetworks(store)
-    this.active = this.denied.any
     this.changes = budgetOf(changesPerSecond, seed | 1)
-    this.budget = this.changes === null ? null : new Budget(Number.POSITIVE_INFINITY, ~seed | 1, UNIT)
+    this.senders = new Senders(~seed | 1, EPOCH_MS)
     this.talkers = new Talkers(talkers)
   }
 
@@ -59,39 +62,68 @@ export class Guard {
   refresh(nowMs: number): void {
     this.talkers.look(nowMs)
     this.denied.refresh()
-    if (this.denied.any) this.active = true
   }
 
-  /** A batch was full. In a flood of changes a few more like it are too long a wait for everybody else. */
-  filled(socket: Pick<UdpSocket, 'queuedBytes' | 'receiveBufferBytes'>): void {
-    // The kernel lets twice the size of a buffer wait.
-    const mostBytes = Math.min(QUEUED_MOST_BYTES, 1.5 * socket.receiveBufferBytes)
-    if (this.changes?.scarce === true && (socket.queuedBytes?.() ?? 0) > mostBytes) this.changes.press()
+  /**
+   * Makes of the n datagrams that were received those that are served now: some leave their slots, and some
+   * of the backlog come in. `more`: others wait in the socket. Returns how many slots are to be looked at.
+   */
+  sort(inbox: Inbox, n: number, more: boolean, backlog: Backlog, nowMs: number): number {
+    if (this.denied.any) this.deny(inbox, n)
+    if (n >= QUEUED && this.changes !== null) this.queuedMs = nowMs
+    let share = more ? PRESSED_SHARE : SHARE
+    if (nowMs - this.queuedMs < WATCH_MS) {
+      this.senders.at(nowMs)
+      share = this.setAside(inbox, n, backlog, share)
+    }
+    if (n > 0) this.note(inbox, n)
+    const { lengths, slots } = inbox
+    let i = 0
+    for (; share > 0 && backlog.count > 0 && i < slots; i++) {
+      if (i < n && lengths[i * 16 + 14]! >= 0) continue
+      backlog.shift(inbox, i)
+      share -= costOf(lengths[i * 16 + 14]!)
+    }
+    return Math.max(i, n)
   }
 
-  /** More comes by a socket than this worker reads. */
-  fellBehind(nowMs: number): void {
-    if (this.budget === null) return
-    this.behind = true
-    this.behindMs = nowMs
-    this.active = true
+  private deny(inbox: Inbox, n: number): void {
+    for (let i = 0; i < n; i++) {
+      if (!this.deniedAt(inbox, i, this.locate(inbox, i))) continue
+      inbox.lengths[i * 16 + 14] = DROPPED
+      this.counts[DENIED_NETWORK]!++
+    }
   }
 
-  /** Once a turn, while active. */
-  look(nowMs: number): void {
-    this.watching = nowMs - this.behindMs < WATCH_MS
-    this.active = this.watching || this.denied.any
-    if (this.budget?.look(nowMs, this.behind ? Number.POSITIVE_INFINITY : 0) === true) this.behind = false
+  /** Those within the share stay where they are, if none waits before them. Returns what is left of it. */
+  private setAside(inbox: Inbox, n: number, backlog: Backlog, share: number): number {
+    const { lengths } = inbox
+    let left = share
+    for (let i = 0; i < n; i++) {
+      if (lengths[i * 16 + 14]! < 0) continue
+      const cost = costOf(lengths[i * 16 + 14]!)
+      const v6 = this.locate(inbox, i)
+      const level = this.senders.charge(this.a0, this.a1, v6, cost)
+      if (level <= LIGHT) continue
+      if (left > 0 && backlog.count === 0) {
+        left -= cost
+        continue
+      }
+      const kept = backlog.push(inbox, i, level)
+      lengths[i * 16 + 14] = kept ? SET_ASIDE : DROPPED
+      this.counts[kept ? SERVED_LAST : OVER_BUDGET]!++
+    }
+    return left
   }
 
-  /** Once a batch of n datagrams, `drop` before it: one of them is a sample of who asks. */
-  note(inbox: Inbox, n: number): void {
+  /** One of a batch is a sample of who asks. */
+  private note(inbox: Inbox, n: number): void {
     const weight = this.talkers.weight(n)
     if (weight === 0) return
     const i = this.turn++ % n
     const v6 = this.locate(inbox, i)
     const { a0, a1 } = this
-    const dropped = inbox.lengths[i * 16 + 14]! < 0
+    const dropped = inbox.lengths[i * 16 + 14] === DROPPED
     const fate =
       dropped && this.deniedAt(inbox, i, v6)
         ? DENIED
@@ -101,23 +133,6 @@ export class Guard {
     this.talkers.network(a0, a1, v6, weight, fate)
     const w = i * inbox.strideWords
     if (!dropped && inbox.words[w + 2] === ANNOUNCE) this.talkers.torrent(inbox.words, w + 4, weight)
-  }
-
-  /** Drops what nobody shall look at of the first n datagrams. */
-  drop(inbox: Inbox, n: number): void {
-    const { counts, denied } = this
-    const { lengths } = inbox
-    const budget = this.watching ? this.budget : null
-    for (let i = 0; i < n; i++) {
-      const v6 = this.locate(inbox, i)
-      if (denied.any && this.deniedAt(inbox, i, v6)) {
-        lengths[i * 16 + 14] = DROPPED
-        counts[DENIED_NETWORK]!++
-      } else if (budget?.grants(this.a0, this.a1, v6, 0, 1 + (lengths[i * 16 + 14]! >> 5)) === false) {
-        lengths[i * 16 + 14] = DROPPED
-        counts[OVER_BUDGET]!++
-      }
-    }
   }
 
   /** The first words of an address: of IPv4 the only one. Returns whether it is one of IPv6. */

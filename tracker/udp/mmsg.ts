@@ -46,8 +46,7 @@ const SO_REUSEPORT = 15
 const SO_SNDBUFFORCE = 32
 const SO_RCVBUFFORCE = 33
 const SO_MEMINFO = 55
-/** Indices in what SO_MEMINFO fills. */
-const SK_MEMINFO_RMEM_ALLOC = 0
+/** Index in what SO_MEMINFO fills. */
 const SK_MEMINFO_DROPS = 8
 const IPPROTO_IP = 0
 const IP_PKTINFO = 8
@@ -230,17 +229,9 @@ export class BatchSocket implements UdpSocket {
   }
 
   drops(): number {
-    return this.memoryInfo(SK_MEMINFO_DROPS)
-  }
-
-  queuedBytes(): number {
-    return this.memoryInfo(SK_MEMINFO_RMEM_ALLOC)
-  }
-
-  private memoryInfo(index: number): number {
     scratch[16] = 64
     if (getsockopt(this.fd, SOL_SOCKET, SO_MEMINFO, scratchAddress, scratchAddress + 64) !== 0) return 0
-    return scratch[index]! >>> 0
+    return scratch[SK_MEMINFO_DROPS]! >>> 0
   }
 
   close(): void {

@@ -30,7 +30,6 @@ import {
   LATE,
   MALFORMED,
   NOT_STORED,
-  OVER_BUDGET,
   PARKED,
   PARKED_FULL,
   PRIVATE_ANNOUNCES,
@@ -201,7 +200,7 @@ export class Packets {
     const words = inbox.words
     const w = i * inbox.strideWords
     if (length < CONNECT_BYTES) {
-      // Below 0: dropped by guard.ts, which has counted it.
+      // Below 0: taken away by guard.ts, which has counted it.
       if (length >= 0) this.counts[TOO_SHORT]!++
       return 0
     }
@@ -319,9 +318,9 @@ export class Packets {
       if (what === BUSY && !this.insists) return this.postpone()
       if (port !== 0 && this.mayChange(a0, a1, v6, words[w + 5]!))
         return this.park(inbox, i, outbox, socket, transaction, want, families)
-      if (port !== 0 && this.budget!.silenced) return 0
       // Who has no port cannot be a peer, but may know who is; and so may who asks too much.
-      if (!this.announcer.answer(ring, at, want, families, outbox.halves, o * 2 + 10)) return 0
+      if (!this.announcer.answer(ring, at, want, families, outbox.halves, o * 2 + 10))
+        return this.insists ? 0 : this.postpone()
       if (port !== 0) return this.head(outbox, o, transaction, HELD_SECONDS)
     }
     return this.head(outbox, o, transaction)
@@ -340,7 +339,7 @@ export class Packets {
 
   private mayChange(a0: number, a1: number, v6: boolean, torrent: number): boolean {
     if (this.budget === null || this.budget.grants(a0, a1, v6, torrent, 1)) return true
-    this.counts[this.budget.silenced ? OVER_BUDGET : NOT_STORED]!++
+    this.counts[NOT_STORED]!++
     return false
   }
 

@@ -45,8 +45,6 @@ export type UdpSocket = {
   send(): number
   /** Datagrams that arrived and found no room, since the socket was opened. */
   drops(): number
-  /** What waits to be received, with the kernel's overhead for each datagram; absent: it does not tell. */
-  queuedBytes?(): number
   /**
    * Datagrams not sent because of an error of their own (no route, address in the way), since it was opened.
    */

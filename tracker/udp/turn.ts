@@ -6,6 +6,7 @@
 import { APPLIED, type OutcomeRing } from '../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../threads/ring.ts'
 import { type Control, STOPPING } from '../threads/state.ts'
+import { Backlog } from './backlog.ts'
 import {
   ANSWERED,
   BATCHES,
@@ -49,13 +50,6 @@ const AGAIN_SLEEP_MS = 1
 /** So many announces wait until their swarm is written, and so long, milliseconds; then the log decides. */
 const PUT_OFF_MOST = 64
 const PUT_OFF_MS = 20
-/**
- * What a short datagram takes of a receive buffer, bytes. A worker that was not given a core for a while
- * finds the buffer full, and reads all of it at once: that alone is no flood. More than HELD_MOST are, since
- * honest ones notice that they wait.
- */
-const HELD_BYTES = 768
-const HELD_MOST = 8192
 /** How often settings and the kernel's counters are read, milliseconds. */
 const HOUSEKEEPING_MS = 500
 
@@ -69,7 +63,7 @@ export type TurnParts = {
   readonly control: Control
   readonly counts: Counts
   readonly gather: Gather
-  /** Whose datagrams are dropped unread while too many come. */
+  /** Whose datagrams are dropped, or served last. */
   readonly guard?: Guard
   /** Judges those that the sidecar speaks for; only where there is a port for proxies. */
   readonly localPeers?: LocalPeers
@@ -87,6 +81,7 @@ class Place {
   readonly waiting: Waiting
   /** Announces that met the writer in their swarm: most change nothing, and need no place in the log. */
   readonly putOff: Waiting
+  readonly backlog = new Backlog()
   /** What comes by it was sent to a group. */
   readonly toGroup: boolean
   /** Turns in which it is not asked again after it had nothing. */
@@ -94,10 +89,6 @@ class Place {
   /** Of the answer in slot o: which datagram of `from` it answers, -1 for a parked one. */
   readonly origin: Int32Array
   cold = 0
-  /** Batches without room for more, one after the other. */
-  full = 0
-  /** More of them than its buffer can have held: datagrams come faster than they are read. */
-  readonly fullMost: number
   /** Some of those that wait may be connects. */
   connectsWait = false
 
@@ -109,8 +100,6 @@ class Place {
     this.toGroup = socket.toGroup === true
     this.coldTurns = alone || this.toGroup || socket.quickToAsk === true ? 0 : COLD_TURNS
     this.origin = new Int32Array(socket.outbox.slots)
-    const held = Math.min(socket.receiveBufferBytes / HELD_BYTES, HELD_MOST)
-    this.fullMost = Math.ceil((1.5 * held) / socket.inbox.slots)
   }
 }
 
@@ -143,7 +132,6 @@ export class Turn {
     const state = control.state
     const serving = control.mayAnswer(now)
     if (now - this.housekeepingMs >= HOUSEKEEPING_MS) this.housekeep(now)
-    if (this.parts.guard?.active === true) this.parts.guard.look(now)
     packets.begin(now, control.intervalSeconds, control.idGraceWindows, control.diskFull)
     let busy = false
     this.received = 0
@@ -221,30 +209,23 @@ export class Turn {
       place.cold--
       return false
     }
-    const { socket } = place
-    const n = socket.receive()
-    if (n === 0) {
-      place.full = 0
+    const { socket, backlog } = place
+    const received = socket.receive()
+    if (received === 0 && backlog.count === 0) {
       place.cold = place.coldTurns
       return false
     }
-    const { counts } = this.parts
-    counts[RECEIVED]! += n
-    counts[BATCHES]!++
-    this.received += n
-    this.parts.gather.note(n)
-    place.full = n === socket.inbox.slots || socket.moreWaits === true ? place.full + 1 : 0
-    const { guard } = this.parts
-    if (guard !== undefined) {
-      if (place.full > 0) guard.filled(socket)
-      if (place.full > place.fullMost) guard.fellBehind(this.nowMs)
-      if (guard.active) guard.drop(socket.inbox, n)
-      guard.note(socket.inbox, n)
-    }
+    const { counts, guard } = this.parts
+    counts[RECEIVED]! += received
+    if (received > 0) counts[BATCHES]!++
+    this.received += received
+    this.parts.gather.note(received)
+    const more = received === socket.inbox.slots || socket.moreWaits === true
+    const n = guard?.sort(socket.inbox, received, more, backlog, this.nowMs) ?? received
     if (place.toGroup) this.receiveGroup(place, n, serving)
     else if (serving) this.decide(place, socket.inbox, 0, n)
     else this.hold(place, socket.inbox, n)
-    return n >= MORE_LEAST
+    return n >= MORE_LEAST || backlog.count > 0
   }
 
   private leadsSince(): number {
@@ -259,13 +240,13 @@ export class Turn {
     const { counts } = this.parts
     const { inbox } = place.socket
     const since = this.leadsSince()
-    if (serving && since === Number.POSITIVE_INFINITY) counts[GROUP_ELSEWHERE]! += n
-    else if (serving) for (let i = 0; i < n; i++) this.decideGroup(place, inbox, i, since)
-    else
-      for (let i = 0; i < n; i++) {
-        if (!looksLikeRequest(inbox, i)) continue
+    for (let i = 0; i < n; i++) {
+      if (inbox.lengths[i * 16 + 14]! < 0) continue
+      if (serving && since === Number.POSITIVE_INFINITY) counts[GROUP_ELSEWHERE]!++
+      else if (serving) this.decideGroup(place, inbox, i, since)
+      else if (looksLikeRequest(inbox, i))
         counts[place.waiting.push(inbox, i, inbox.arrivedMs(i)) ? WAITED : WAITING_FULL]!++
-      }
+    }
   }
 
   private decideGroup(place: Place, inbox: Inbox, i: number, since: number): void {

@@ -284,10 +284,6 @@ class Side implements UdpSocket {
     return this.queue.more > 0
   }
 
-  queuedBytes(): number {
-    return this.queue.more * COUNTED_BYTES
-  }
-
   receive(): number {
     if (this.family === 4) this.queue.receive()
     const n = this.count
