@@ -92,7 +92,7 @@ async function measure(options: Options, contenders: readonly Contender[], folde
   rmSync(join(folder, 'content'), { recursive: true })
   if (rows.has('memory')) results.memory = await memoryRow(main, tracker.url, settings)
   if (rows.has('idle')) results.idle = await idleRow(main, tracker.url, settings)
-  if (rows.has('limits')) results.limits = await limits()
+  if (rows.has('limits')) results.limits = await limits(folder)
   tracker.close()
   return results
 }

@@ -7,6 +7,11 @@ import type { Hearer, Messenger } from './messenger.ts'
 
 /** Fits into a core's own cache beside what it is copied to: twice as much costs three times the CPU. */
 const READ_BYTES = 256 * 1024
+/**
+ * Of one socket in a turn of the event loop. Node would read 32 times, while the threads that hash and write
+ * wait for the next turn to be given more.
+ */
+const READS_MOST = 4
 let reading: Buffer | null = null
 
 /** IPv4 peers of a socket for both families look like this. */
@@ -19,6 +24,9 @@ class TcpMessenger implements Messenger {
   readonly encrypted = false
   hears: Hearer
   private readonly socket: Socket
+  /** That filled the buffer, one after the other. */
+  private reads = 0
+  private paused = false
   private fault = 'the peer closed the connection'
 
   constructor(socket: Socket, address: string, port: number, incoming: boolean, hears: Hearer) {
@@ -49,11 +57,28 @@ class TcpMessenger implements Messenger {
     this.socket.write(bytes, taken)
   }
 
+  /** Hands on what was read. */
+  read(buffer: Buffer, count: number): void {
+    this.hears.bytes(buffer, 0, count)
+    if (count < READ_BYTES) this.reads = 0
+    else if (++this.reads === READS_MOST) {
+      this.socket.pause()
+      setImmediate(this.readOn)
+    }
+  }
+
+  private readonly readOn = (): void => {
+    this.reads = 0
+    if (!this.paused) this.socket.resume()
+  }
+
   pause(): void {
+    this.paused = true
     this.socket.pause()
   }
 
   resume(): void {
+    this.paused = false
     this.socket.resume()
   }
 
@@ -64,11 +89,11 @@ class TcpMessenger implements Messenger {
 }
 
 /** What a socket needs to read into the common buffer; `of` is known only after the socket. */
-function common(of: { messenger: Messenger | null }) {
+function common(of: { messenger: TcpMessenger | null }) {
   reading ??= Buffer.allocUnsafeSlow(READ_BYTES)
   const buffer = reading
   const callback = (count: number): boolean => {
-    of.messenger?.hears.bytes(buffer, 0, count)
+    of.messenger?.read(buffer, count)
     return true
   }
   return { buffer, callback }
@@ -82,7 +107,7 @@ export function dialTcp(
   hears: Hearer,
   opened: () => void,
 ): Messenger {
-  const of: { messenger: Messenger | null } = { messenger: null }
+  const of: { messenger: TcpMessenger | null } = { messenger: null }
   const socket = dial({ host: address, port, noDelay: true, onread: common(of) })
   const messenger = new TcpMessenger(socket, address, port, false, hears)
   of.messenger = messenger
@@ -106,7 +131,7 @@ export function listenTcp(
     const remotePort = accepted.remotePort
     if (address === undefined || remotePort === undefined) accepted.destroy()
     else {
-      const of: { messenger: Messenger | null } = { messenger: null }
+      const of: { messenger: TcpMessenger | null } = { messenger: null }
       const socket = withCommonBuffer(accepted, of)
       of.messenger = new TcpMessenger(socket, address, remotePort, true, NOBODY)
       accept(of.messenger)
@@ -133,7 +158,7 @@ type WithHandle = { _handle?: object | null }
  * second socket, which may; where Node no longer has its handle in that place, the first
  * one reads as it always did.
  */
-function withCommonBuffer(accepted: Socket, of: { messenger: Messenger | null }): Socket {
+function withCommonBuffer(accepted: Socket, of: { messenger: TcpMessenger | null }): Socket {
   const handle = (accepted as WithHandle)._handle
   if (handle === undefined || handle === null) {
     accepted.on('data', (chunk: Buffer) => of.messenger?.hears.bytes(chunk, 0, chunk.length))

@@ -3,7 +3,12 @@
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { anacrolixProgram, libtorrentPackage, webTorrentPackages } from '@skep/testing/tools/packages.ts'
+import {
+  anacrolixProgram,
+  libtorrentPackage,
+  rqbitProgram,
+  webTorrentPackages,
+} from '@skep/testing/tools/packages.ts'
 import { has } from '../bench/servers.ts'
 import { Remote } from './remote.ts'
 
@@ -118,12 +123,27 @@ async function findAnacrolix(): Promise<Contender> {
   }
 }
 
+async function findRqbit(): Promise<Contender> {
+  if (!has('cargo')) throw new Error('there is no cargo to build it with')
+  const program = await rqbitProgram()
+  return {
+    name: 'rqbit',
+    lastWord: 'torrent finished downloading',
+    command: ({ folder, address, port, torrents }) => [
+      ...[program, '--disable-dht', '--disable-lsd', '--disable-upnp-port-forward', '--ipv4-only'],
+      ...['--listen-ip', address, '--listen-port', String(port), '--peer-limit', '500'],
+      ...['download', '--disable-http-api', '--overwrite', '--output-folder', folder, ...torrents],
+    ],
+  }
+}
+
 const FINDERS: readonly [string, () => Promise<Contender>][] = [
   [OURS, async () => skepOf(OURS, join(import.meta.dirname, '../..'))],
   [LIBTORRENT, findLibtorrent],
   ['aria2', findAria2],
   ['webtorrent', findWebTorrent],
   ['anacrolix', findAnacrolix],
+  ['rqbit', findRqbit],
 ]
 
 /** Who can take part here, and why the others cannot. `beside`: another tree of ours. */

@@ -1,4 +1,4 @@
-// What no client on this machine can go beyond: SHA-1 of one thread, and TCP between two processes of Node
+// What no client on this machine can go beyond: SHA-1, writing a file, and TCP between two processes of Node
 // over loopback, each with what it costs. Refuses: to be a goal; it stands beside them.
 
 import { spawn } from 'node:child_process'
@@ -6,6 +6,7 @@ import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { processSeconds } from '../bench/process-cost.ts'
+import { Ballast } from './ballast.ts'
 
 const BUFFER_BYTES = 1 << 20
 const BUFFERS = 1024
@@ -27,16 +28,27 @@ export type Limit = {
   readonly cpu: number
 }
 
-export async function limits(): Promise<Limit[]> {
-  return [sha1(), ...(await tcp())]
+/** `folder`: where downloads lie. */
+export async function limits(folder: string): Promise<Limit[]> {
+  const buffer = Buffer.alloc(BUFFER_BYTES)
+  const hashing = timed('SHA-1, one thread', () => {
+    for (let i = 0; i < BUFFERS; i++) hash('sha1', buffer)
+  })
+  // Twice: into pages that were in use a moment ago, as downloads get them.
+  let file = new Ballast(folder, BUFFERS * BUFFER_BYTES)
+  file.close()
+  const writing = timed('writing a new file', () => {
+    file = new Ballast(folder, BUFFERS * BUFFER_BYTES)
+  })
+  file.close()
+  return [hashing, writing, ...(await tcp())]
 }
 
-function sha1(): Limit {
-  const buffer = Buffer.alloc(BUFFER_BYTES)
+function timed(name: string, work: () => void): Limit {
   const [from, before] = [performance.now(), process.cpuUsage()]
-  for (let i = 0; i < BUFFERS; i++) hash('sha1', buffer)
+  work()
   const { user, system } = process.cpuUsage(before)
-  return row('SHA-1, one thread', performance.now() - from, (user + system) / 1e6)
+  return row(name, performance.now() - from, (user + system) / 1e6)
 }
 
 const row = (name: string, milliseconds: number, cpuSeconds: number): Limit => {

@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { anonymousBytes, processSeconds } from '../bench/process-cost.ts'
 import { type Server, startServer } from '../bench/servers.ts'
+import { Ballast } from './ballast.ts'
 import type { Contender, Place } from './contenders.ts'
 import type { Content } from './content.ts'
 import type { BenchTracker } from './tracker.ts'
@@ -79,19 +80,17 @@ export async function transfer(
   }
   const hash = Buffer.from(content.infoHash).toString('hex')
   world.tracker.forget()
+  const ballast = new Ballast(world.folder, content.bytes * shape.leechers)
   try {
     const seeders: Client[] = []
     for (let i = 0; i < shape.seeders; i++) seeders.push(await start(2 + i, true))
     for (const seeder of seeders) await within(seeder, 'seed', SEED_MS, world, hash)
     // They dial the first leecher: on the port that it gets.
-    const ports = (shape.played ?? []).map(() => world.nextPort())
     const first = world.nextPort()
     const dial = `10.99.0.${2 + shape.seeders}:${first}`
-    const played = await Promise.all(
-      (shape.played ?? []).map((peers, i) =>
-        startPlayed(world, content, { ...peers, dial, number: i, port: ports[i]! }),
-      ),
-    )
+    const play = (peers: Played, number: number): Promise<Client> =>
+      startPlayed(world, content, { ...peers, dial, number, port: world.nextPort() })
+    const played = await Promise.all((shape.played ?? []).map(play))
     seeders.push(...played)
     clients.push(...played)
     const before = carriedBytes()
@@ -104,8 +103,10 @@ export async function transfer(
       await sleep(LOOK_MS)
     const from = performance.now()
     const cpu = new Map(clients.map((client) => [client, processSeconds(client.server.pid)]))
+    ballast.giveWay(0)
     let memory = 0
     const watching = setInterval(() => {
+      ballast.giveWay(carriedBytes() - before)
       for (const { server } of leechers) memory = Math.max(memory, anonymousBytes(server.pid))
     }, MEMORY_LOOK_MS)
     const ends = await Promise.all(
@@ -128,6 +129,7 @@ export async function transfer(
     }
     return result
   } finally {
+    ballast.close()
     await Promise.all(clients.map(({ server }) => server.stop()))
     for (const { place } of clients) rmSync(place.home, { recursive: true, force: true })
   }

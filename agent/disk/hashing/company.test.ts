@@ -24,7 +24,7 @@ test('the pieces of a slow download wait for no others', async (t) => {
 test('one to nine pieces at once, one alone, and one beside others of another length', async (t) => {
   const random = new Random(1)
   const company = await fastCompany(t)
-  const lengths = [0, 1, 55, 56, 63, 64, 65, 119, 120, 127, 128, 1000, 65_536, 70_001]
+  const lengths = [0, 1, 55, 56, 63, 64, 65, 119, 120, 127, 128, 1000, 65_536, 70_001, 300_001, 262_144]
   const pieces = lengths.flatMap((length, i) =>
     Array.from({ length: 9 - (i % 9) }, () => random.bytes(length)),
   )

@@ -1,7 +1,7 @@
 // SHA-1 of several pieces at once (lanes.ts says why): one that is complete waits a moment for others of its
 // length. Refuses: to keep pieces once no more come, or so many that their torrent has no room to go on.
 
-import { lanesCount, lengthOf, type Parts, sumsOf } from './lanes.ts'
+import { lanesCount, lengthOf, type Parts, sumsAside, sumsOf } from './lanes.ts'
 
 /** How long pieces wait for another one: longer than the next one takes where it matters. */
 const COMPANY_MS = 10
@@ -35,7 +35,7 @@ export class Company {
       group.grown = this.timer !== null
       group.answers.push(answer)
       const fit = this.isFast(lengthBytes) ? Math.max(2, Math.floor(this.bytesMost / lengthBytes)) : 1
-      if (group.pieces.push(parts) >= Math.min(lanesCount(), fit)) this.hash(lengthBytes, group)
+      if (group.pieces.push(parts) >= Math.min(lanesCount(), fit)) void this.hash(lengthBytes, group)
       else this.timer ??= setTimeout(this.look, COMPANY_MS)
     })
   }
@@ -56,12 +56,14 @@ export class Company {
   private readonly look = (): void => {
     for (const [lengthBytes, group] of this.groups)
       if (group.grown) group.grown = false
-      else this.hash(lengthBytes, group)
+      else void this.hash(lengthBytes, group)
     this.timer = this.groups.size === 0 ? null : setTimeout(this.look, COMPANY_MS)
   }
 
-  private hash(lengthBytes: number, { pieces, answers }: Group): void {
+  private async hash(lengthBytes: number, { pieces, answers }: Group): Promise<void> {
     this.groups.delete(lengthBytes)
-    for (const [i, sum] of sumsOf('sha1', pieces).entries()) answers[i]!(sum)
+    // Only so many calls may wait for a thread.
+    const sums = await sumsAside('sha1', pieces).catch(() => sumsOf('sha1', pieces))
+    for (const [i, sum] of sums.entries()) answers[i]!(sum)
   }
 }

@@ -6,7 +6,7 @@
 import { createHash, hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { LEAF_BYTES, leavesOf, NODE_BYTES } from '../../../wire/merkle.ts'
-import { openNative } from '../native.ts'
+import { type Native, openNative } from '../native.ts'
 
 /** Sums that grow at once. */
 const LANES_MOST = 8
@@ -28,20 +28,14 @@ type Name = keyof typeof FIRST
 /** What is hashed, in order; each part but the last one holds whole blocks of 64 bytes. */
 export type Parts = readonly Uint8Array[]
 
-/** `sha1_multi_block` and `sha256_multi_block` of OpenSSL: lists of blocks, and the words of their sums. */
+/** `sha1_multi_block` and `sha256_multi_block` of OpenSSL: (words, lists, fours of lanes: 1 or 2). */
 type Lanes = {
   readonly width: (typeof WIDTHS)[number]
-  /** `SHA1_MB_CTX`, `SHA256_MB_CTX`: the first words of all eight sums, then the second ones. */
-  readonly words: Uint32Array
-  /** `HASH_DESC` of each lane: address and number of blocks. */
-  readonly lists: Uint32Array
-  /** Where the ends of all are laid out. */
-  readonly ends: Uint8Array
-  readonly endsAt: number
-  addressOf(bytes: Uint8Array): number
-  /** `fours`: of lanes, 1 or 2. */
-  readonly run: Readonly<Record<Name, (fours: number) => void>>
+  addressOf(bytes: ArrayBufferView): number
+  readonly calls: Readonly<Record<Name, ReturnType<Native['func']>>>
 }
+/** Less is not worth the way to another thread and back. */
+const ASIDE_LEAST_BYTES = 128 * 1024
 const LIST_WORDS = 4
 
 let lanes: Lanes | null | undefined
@@ -68,18 +62,8 @@ function openLanes(): Lanes | null {
     const width = WIDTHS.find(({ flag }) => processor.includes(` ${flag}`))
     const native = openNative()
     if (width === undefined || native === null) return null
-    const { addressOf } = native
-    // Whatever OpenSSL reads or writes by its address has a place of its own that this object keeps: what is
-    // made for one call may be collected before it, since nobody but the address knows of it.
-    const room = (): ArrayBuffer => new ArrayBuffer(4096)
-    const [words, lists, ends] = [new Uint32Array(room()), new Uint32Array(room()), new Uint8Array(room())]
-    const [wordsAt, listsAt] = [addressOf(words), addressOf(lists)]
-    const run = (name: Name): ((fours: number) => void) => {
-      const call = native.func(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
-      return (fours) => void call(wordsAt, listsAt, fours)
-    }
-    const both = { sha1: run('sha1'), sha256: run('sha256') }
-    return { width, words, lists, ends, endsAt: addressOf(ends), addressOf, run: both }
+    const call = (name: Name) => native.func(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
+    return { width, addressOf: native.addressOf, calls: { sha1: call('sha1'), sha256: call('sha256') } }
   } catch {
     return null
   }
@@ -91,27 +75,102 @@ export function sumsOf(name: Name, runs: readonly Parts[]): Uint8Array[] {
   return runs.map((parts) => parts.reduce((sum, part) => sum.update(part), createHash(name)).digest())
 }
 
+/** The same on a thread of Node's pool, as far as that pays. `runs` stay as they are until the answer. */
+export async function sumsAside(name: Name, runs: readonly Parts[]): Promise<Uint8Array[]> {
+  if (lanesCount() === 1 || runs.length < lanes!.width.least) return sumsOf(name, runs)
+  const summing = (idle.pop() ?? new Summing()).begin(name, runs)
+  for (let bytes = summing.next(); bytes > 0; bytes = summing.next())
+    if (bytes < ASIDE_LEAST_BYTES) summing.run()
+    else await summing.runAside()
+  return summing.end()
+}
+
 function sumsAtOnce(name: Name, runs: readonly Parts[]): Uint8Array[] {
-  const { words, lists, ends, endsAt } = lanes!
-  const run = (): void => lanes!.run[name](runs.length > LANES_MOST / 2 ? 2 : 1)
-  for (const [i, word] of FIRST[name].entries()) words.fill(word, i * LANES_MOST, (i + 1) * LANES_MOST)
-  lists.fill(0)
-  const lengthBytes = lengthOf(runs[0]!)
-  const whole = lengthBytes - (lengthBytes % BLOCK_BYTES)
-  const readers = runs.map((parts) => new Reader(parts))
-  for (let done = 0; done < whole; ) {
-    let bytes = whole - done
+  const summing = (idle.pop() ?? new Summing()).begin(name, runs)
+  while (summing.next() > 0) summing.run()
+  return summing.end()
+}
+
+const idle: Summing[] = []
+/** Large enough to lie outside the heap, where nothing moves. */
+const room = (): ArrayBuffer => new ArrayBuffer(4096)
+
+/** Sums that grow. It keeps all that OpenSSL reads or writes by its address from being collected. */
+class Summing {
+  /** `SHA1_MB_CTX`, `SHA256_MB_CTX`: the first words of all eight sums, then the second ones. */
+  private readonly words = new Uint32Array(room())
+  /** `HASH_DESC` of each lane: address and number of blocks. */
+  private readonly lists = new Uint32Array(room())
+  /** Where the ends of all are laid out. */
+  private readonly ends = new Uint8Array(room())
+  private readonly wordsAt = lanes!.addressOf(this.words)
+  private readonly listsAt = lanes!.addressOf(this.lists)
+  private readonly endsAt = lanes!.addressOf(this.ends)
+  private name: Name = 'sha1'
+  private readers: Reader[] = []
+  private lengthBytes = 0
+  /** Of whole blocks. */
+  private leftBytes = 0
+
+  begin(name: Name, runs: readonly Parts[]): this {
+    for (const [i, word] of FIRST[name].entries()) this.words.fill(word, i * LANES_MOST, (i + 1) * LANES_MOST)
+    this.lists.fill(0, 0, LANES_MOST * LIST_WORDS)
+    this.name = name
+    this.readers = runs.map((parts) => new Reader(parts))
+    this.lengthBytes = lengthOf(runs[0]!)
+    this.leftBytes = this.lengthBytes - (this.lengthBytes % BLOCK_BYTES)
+    return this
+  }
+
+  /** Lists what lies in one place in every lane, for `run`. Returns its bytes a lane; 0: `end` is due. */
+  next(): number {
+    const { readers } = this
+    let bytes = this.leftBytes
+    if (bytes === 0) return 0
     for (const reader of readers) bytes = Math.min(bytes, reader.next())
-    for (let i = 0; i < readers.length; i++) setList(i, readers[i]!.take(bytes), bytes / BLOCK_BYTES)
-    run()
-    done += bytes
+    for (let i = 0; i < readers.length; i++) this.list(i, readers[i]!.take(bytes), bytes / BLOCK_BYTES)
+    this.leftBytes -= bytes
+    return bytes
   }
-  for (const [i, parts] of runs.entries()) {
-    const end = ends.subarray(i * END_BYTES, (i + 1) * END_BYTES)
-    setList(i, endsAt + i * END_BYTES, layEnd(end, parts, lengthBytes))
+
+  run(): void {
+    lanes!.calls[this.name](this.wordsAt, this.listsAt, this.fours)
   }
-  run()
-  return runs.map((_, lane) => sumAt(lane, FIRST[name].length))
+
+  runAside(): Promise<void> {
+    return new Promise((done, failed) =>
+      lanes!.calls[this.name].async(this.wordsAt, this.listsAt, this.fours, (error) =>
+        error ? failed(error) : done(),
+      ),
+    )
+  }
+
+  /** The sums; it is somebody else's then. */
+  end(): Uint8Array[] {
+    for (const [i, { parts }] of this.readers.entries()) {
+      const end = this.ends.subarray(i * END_BYTES, (i + 1) * END_BYTES)
+      this.list(i, this.endsAt + i * END_BYTES, layEnd(end, parts, this.lengthBytes))
+    }
+    this.run()
+    idle.push(this)
+    return this.readers.splice(0).map((_, lane) => this.sumAt(lane))
+  }
+
+  private get fours(): number {
+    return this.readers.length > LANES_MOST / 2 ? 2 : 1
+  }
+
+  private list(lane: number, address: number, blocks: number): void {
+    this.lists[lane * LIST_WORDS] = address
+    this.lists[lane * LIST_WORDS + 1] = address / 2 ** 32
+    this.lists[lane * LIST_WORDS + 2] = blocks
+  }
+
+  private sumAt(lane: number): Uint8Array {
+    const sum = Buffer.alloc(FIRST[this.name].length * 4)
+    for (let i = 0; i < sum.length / 4; i++) sum.writeUInt32BE(this.words[i * LANES_MOST + lane]!, i * 4)
+    return sum
+  }
 }
 
 /** As `leavesOf` (BEP 52) has them. */
@@ -136,7 +195,7 @@ export const lengthOf = (parts: Parts): number => parts.reduce((sum, part) => su
 
 /** Where parts lie, one after the other. */
 class Reader {
-  private readonly parts: Parts
+  readonly parts: Parts
   private part = -1
   private left = 0
   private address = 0
@@ -163,13 +222,6 @@ class Reader {
   }
 }
 
-function setList(lane: number, address: number, blocks: number): void {
-  const { lists } = lanes!
-  lists[lane * LIST_WORDS] = address
-  lists[lane * LIST_WORDS + 1] = address / 2 ** 32
-  lists[lane * LIST_WORDS + 2] = blocks
-}
-
 /**
  * What is behind the last whole block, and the padding (FIPS 180-4, 5.1.1). Returns its blocks: one or two.
  */
@@ -182,10 +234,4 @@ function layEnd(end: Uint8Array, parts: Parts, lengthBytes: number): number {
   const sizeAt = end.byteOffset + blocks * BLOCK_BYTES - 8
   new DataView(end.buffer).setBigUint64(sizeAt, BigInt(lengthBytes) * 8n)
   return blocks
-}
-
-function sumAt(lane: number, wordsCount: number): Uint8Array {
-  const sum = Buffer.alloc(wordsCount * 4)
-  for (let i = 0; i < wordsCount; i++) sum.writeUInt32BE(lanes!.words[i * LANES_MOST + lane]!, i * 4)
-  return sum
 }
