@@ -86,7 +86,10 @@ function run(paths: readonly string[], flags: readonly string[], whole = false):
   const child = spawn(process.execPath, args, { cwd: ROOT, env, stdio: ['ignore', 'pipe', 'inherit'] })
   const counts: Counts = {}
   let rest = ''
-  const silence = setTimeout(() => child.kill(), SILENCE_MS)
+  const silence = setTimeout(() => {
+    child.kill(child.killed ? 'SIGKILL' : 'SIGTERM')
+    silence.refresh()
+  }, SILENCE_MS)
   child.stdout.setEncoding('utf8').on('data', (text: string) => {
     silence.refresh()
     rest += text

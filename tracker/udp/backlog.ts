@@ -2,7 +2,7 @@
 // order of arrival. The more somebody sends the less of it is open to him, so where it fills, those who send
 // most are dropped first, and only as many as do not fit. Refuses: to know who sends how much; to allocate.
 //
-// An entry: the datagram's length in bytes, its address slot, control slot and way (slots.ts), its words.
+// An entry: when it came, the datagram's bytes, its address slot, control slot and way (slots.ts), its words.
 
 import { ADDRESS_WORDS, type Inbox } from './slots.ts'
 
@@ -12,16 +12,19 @@ const WORDS = 1 << 20
 const OCTAVE_WORDS = WORDS / 40
 
 export class Backlog {
-  private readonly words = new Int32Array(WORDS)
+  /** Made when it is first needed. */
+  private words = new Int32Array(0)
   private head = 0
   private used = 0
   /** Datagrams in it. */
   count = 0
 
   /** Keeps datagram i of a sender with this level, at least 1; false: there is no room for such a one. */
-  push(inbox: Inbox, i: number, level: number): boolean {
+  push(inbox: Inbox, i: number, level: number, nowMs: number): boolean {
     if (this.used > WORDS - (32 - Math.clz32(level)) * OCTAVE_WORDS) return false
     const { lengths, controlWords, wayWords } = inbox
+    if (this.words.length === 0) this.words = new Int32Array(WORDS)
+    this.words[(this.head + this.used++) & (WORDS - 1)] = nowMs
     this.put(lengths, i * 16 + 14, 1)
     this.put(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
     this.put(inbox.control, i * controlWords, controlWords)
@@ -31,8 +34,10 @@ export class Backlog {
     return true
   }
 
-  /** The oldest becomes datagram i of the inbox that it came from. */
-  shift(inbox: Inbox, i: number): void {
+  /** The oldest becomes datagram i of the inbox that it came from. Returns how long it has waited, ms. */
+  shift(inbox: Inbox, i: number, nowMs: number): number {
+    const waitedMs = (nowMs - this.words[this.head++]!) | 0
+    this.used--
     const { lengths, controlWords, wayWords } = inbox
     this.take(lengths, i * 16 + 14, 1)
     this.take(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
@@ -41,6 +46,7 @@ export class Backlog {
     this.take(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
     // Its front is in the cache.
     if (--this.count === 0) this.head = 0
+    return waitedMs
   }
 
   private put(source: Int32Array, at: number, n: number): void {

@@ -90,7 +90,7 @@ export const UDP_COUNTERS = [
   'deniedNetwork',
   /** Datagrams of those who send much that waited until others were answered. */
   'servedLast',
-  /** Datagrams of those who send most that found no room to wait, since too many come: silence. */
+  /** Datagrams of those who send most that found no room to wait, or waited for a second: silence. */
   'overBudget',
   /** Changes of who asks for most, while there are too many: answered from the table, and not stored. */
   'notStored',

@@ -11,6 +11,7 @@ import { Backlog } from './backlog.ts'
 import { counterBuffer, countsOf, DENIED_NETWORK, OVER_BUDGET, SERVED_LAST } from './counters.ts'
 import { Guard } from './guard.ts'
 import { ADDRESS_WORDS, Inbox, WAY_WORDS } from './slots.ts'
+import { ANNOUNCE, EVENT_STOPPED } from './words.ts'
 
 const BATCH = 128
 const times = <T>(length: number, one: (i: number) => T): T[] => Array.from({ length }, (_, i) => one(i))
@@ -23,11 +24,13 @@ function world(family: 4 | 6, changesPerSecond = 1000) {
   const from = new Uint8Array(inbox.from.buffer, inbox.from.byteOffset)
   const sent: string[] = []
   /** These send an announce each; whose are served in that turn? */
-  const turn = (addresses: readonly string[], nowMs = 0): string[] => {
+  const turn = (addresses: readonly string[], nowMs = 0, event = 0): string[] => {
     addresses.forEach((text, i) => {
       const raw = parseNetwork(text)!.subarray(family === 4 ? 16 : 4)
       from.set(raw, i * ADDRESS_WORDS * 4 + (family === 4 ? 4 : 8))
       inbox.lengths[i * 16 + 14] = 98
+      inbox.words[i * inbox.strideWords + 2] = ANNOUNCE
+      inbox.words[i * inbox.strideWords + 20] = event
       inbox.words[i * inbox.strideWords] = sent.push(text) - 1
     })
     const n = guard.sort(inbox, addresses.length, addresses.length === BATCH, backlog, nowMs)
@@ -87,6 +90,15 @@ for (const family of [4, 6] as const) {
   })
 }
 
+test('who leaves does not overtake what he has said before, and nothing is served after seconds', () => {
+  const { turn, counts } = world(4)
+  const client = '198.51.100.1'
+  turn([...times(BATCH - 4, () => '192.0.2.7'), ...times(4, () => client)])
+  assert.ok(!turn([client], 600, EVENT_STOPPED).includes(client))
+  assert.deepEqual(turn([], 5000), [])
+  assert.ok(counts[OVER_BUDGET]! > 0)
+})
+
 test('without a threshold nobody waits for anybody', () => {
   assert.equal(world(4, 0).turn(times(BATCH, () => '192.0.2.7')).length, BATCH)
 })
@@ -106,9 +118,9 @@ test('a backlog gives back every byte of a datagram and of its way, also around 
   let [pushed, shifted] = [0, 0]
   while (shifted < 10_000) {
     write(pushed)
-    if (backlog.push(inbox, 0, 1)) pushed++
+    if (backlog.push(inbox, 0, 1, 2 ** 32 - 3)) pushed++
     else {
-      backlog.shift(inbox, 1)
+      assert.equal(backlog.shift(inbox, 1, 2 ** 32 + 4), 7)
       write(shifted++)
       assert.deepEqual(slot(1), slot(0))
     }

@@ -11,7 +11,7 @@ import type { Store } from '../swarm/store.ts'
 import type { Backlog } from './backlog.ts'
 import { type Counts, DENIED_NETWORK, OVER_BUDGET, SERVED_LAST } from './counters.ts'
 import { ADDRESS_WORDS, type Inbox } from './slots.ts'
-import { ANNOUNCE } from './words.ts'
+import { ANNOUNCE, bearsEnd } from './words.ts'
 
 /** A batch of so many datagrams has queued: senders are watched from then on, for so many milliseconds. */
 const QUEUED = 16
@@ -23,6 +23,8 @@ const LIGHT = 3
 /** So much of the others is served in a turn: where the socket is empty, and where more waits in it. */
 const SHARE = 32
 const PRESSED_SHARE = 4
+/** In the backlog, milliseconds: by then a level that was above LIGHT is still above 0. */
+const WAIT_MOST_MS = 2 * EPOCH_MS
 /** Lengths of datagrams that are gone from their slots: the packet's code passes them over. */
 const DROPPED = -1
 const SET_ASIDE = -2
@@ -74,15 +76,18 @@ export class Guard {
     let share = more ? PRESSED_SHARE : SHARE
     if (nowMs - this.queuedMs < WATCH_MS) {
       this.senders.at(nowMs)
-      share = this.setAside(inbox, n, backlog, share)
+      share = this.setAside(inbox, n, backlog, share, nowMs)
     }
     if (n > 0) this.note(inbox, n)
     const { lengths, slots } = inbox
     let i = 0
     for (; share > 0 && backlog.count > 0 && i < slots; i++) {
       if (i < n && lengths[i * 16 + 14]! >= 0) continue
-      backlog.shift(inbox, i)
-      share -= costOf(lengths[i * 16 + 14]!)
+      if (backlog.shift(inbox, i, nowMs) <= WAIT_MOST_MS) share -= costOf(lengths[i * 16 + 14]!)
+      else {
+        lengths[i * 16 + 14] = DROPPED
+        this.counts[OVER_BUDGET]!++
+      }
     }
     return Math.max(i, n)
   }
@@ -96,7 +101,7 @@ export class Guard {
   }
 
   /** Those within the share stay where they are, if none waits before them. Returns what is left of it. */
-  private setAside(inbox: Inbox, n: number, backlog: Backlog, share: number): number {
+  private setAside(inbox: Inbox, n: number, backlog: Backlog, share: number, nowMs: number): number {
     const { lengths } = inbox
     let left = share
     for (let i = 0; i < n; i++) {
@@ -104,12 +109,14 @@ export class Guard {
       const cost = costOf(lengths[i * 16 + 14]!)
       const v6 = this.locate(inbox, i)
       const level = this.senders.charge(this.a0, this.a1, v6, cost)
-      if (level <= LIGHT) continue
+      // Its sender's level may have fallen since an announce was set aside that would undo this one.
+      const overtakes = level > cost && backlog.count > 0 && bearsEnd(inbox, i)
+      if (level <= LIGHT && !overtakes) continue
       if (left > 0 && backlog.count === 0) {
         left -= cost
         continue
       }
-      const kept = backlog.push(inbox, i, level)
+      const kept = backlog.push(inbox, i, level, nowMs)
       lengths[i * 16 + 14] = kept ? SET_ASIDE : DROPPED
       this.counts[kept ? SERVED_LAST : OVER_BUDGET]!++
     }

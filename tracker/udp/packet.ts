@@ -321,7 +321,7 @@ export class Packets {
       // Who has no port cannot be a peer, but may know who is; and so may who asks too much.
       if (!this.announcer.answer(ring, at, want, families, outbox.halves, o * 2 + 10))
         return this.insists ? 0 : this.postpone()
-      if (port !== 0) return this.head(outbox, o, transaction, HELD_SECONDS)
+      if (port !== 0) return this.held(outbox, o, transaction)
     }
     return this.head(outbox, o, transaction)
   }
@@ -338,9 +338,12 @@ export class Packets {
   }
 
   private mayChange(a0: number, a1: number, v6: boolean, torrent: number): boolean {
-    if (this.budget === null || this.budget.grants(a0, a1, v6, torrent, 1)) return true
+    return this.budget === null || this.budget.grants(a0, a1, v6, torrent, this.again ? 0 : 1)
+  }
+
+  private held(outbox: Outbox, o: number, transaction: number): number {
     this.counts[NOT_STORED]!++
-    return false
+    return this.head(outbox, o, transaction, HELD_SECONDS)
   }
 
   /** An IPv4 address is one word: nobody reads the three others. */

@@ -32,6 +32,10 @@ export const bearsEvent = (inbox: Inbox, i: number): boolean =>
   inbox.words[i * inbox.strideWords + 2] === ANNOUNCE &&
   inbox.words[i * inbox.strideWords + 20] !== 0
 
+/** An announce that says completed or stopped. */
+export const bearsEnd = (inbox: Inbox, i: number): boolean =>
+  bearsEvent(inbox, i) && inbox.words[i * inbox.strideWords + 20] !== EVENT_STARTED
+
 /** Between a number and the word that its big-endian bytes make. */
 export const swap = (x: number): number =>
   ((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)
