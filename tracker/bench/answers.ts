@@ -55,7 +55,7 @@ function ask(i: number, peer: number, event: number): void {
 
 function decide(): void {
   outbox.count = 0
-  packets.readAhead(inbox, 0, BATCH)
+  packets.ahead.ofDatagrams(inbox, 0, BATCH)
   for (let i = 0; i < BATCH; i++) {
     const length = packets.handle(inbox, i, outbox, 0)
     if (length > 0) outbox.reply(inbox, i, length)

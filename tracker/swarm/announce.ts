@@ -16,8 +16,8 @@ import { tagOf } from './twins.ts'
 import { Windows } from './window.ts'
 
 const { bearsEvent, IPV6, KIND_MASK, LEAVE, SEEDER, TICKETED, WORD_DETAILS, WORD_HASH, WORD_TAG } = change
-const { BUCKET_MS, C_ACCESS, C_BUCKET, C_INDEX_LEVEL, C_SETTINGS, HAS_PRIVATE } = layout
-const { RECORD, T_COMPLETED, T_FLAGS, T_LEECHERS, T_SEEDERS, T_SEQUENCE } = layout
+const { BUCKET_MS, C_ACCESS, C_BUCKET, C_SETTINGS, HAS_PRIVATE } = layout
+const { T_COMPLETED, T_FLAGS, T_LEECHERS, T_SEEDERS, T_SEQUENCE } = layout
 
 /** What an announce asks for. */
 export const NONE = 0
@@ -33,8 +33,6 @@ export const BUSY = 4
 const TRIES = 4
 /** Looks at an index that is being laid anew: far longer than that takes. */
 const INDEX_TRIES = 1 << 24
-/** Announces of one batch that `warm` reads ahead for. */
-const WARM_MOST = 256
 const ALLOW_PRIVATE_AUTO = 0
 
 export class Announcer {
@@ -49,18 +47,14 @@ export class Announcer {
   known = false
   /** After REFRESH: the word for the touch ring. */
   touch = 0
-  /** Of the info_hash that the next `announce` is about, if `willLook` has told; 0: it has not. */
-  hash = 0
-  private warmCount = 0
-  private readonly warmSlots = new Int32Array(WARM_MOST)
-  /** Keeps the reads of `warm` from being optimised away. */
-  warmed = 0
+  /** The record that the next answer tries first; -1: none. */
+  guess = -1
   /** Looks that met a half-written swarm. */
   retries = 0
   declare protected readonly store: Store
   declare private readonly accounts: Accounts
   declare protected readonly torrents: Int32Array
-  declare protected readonly windows: Windows
+  declare readonly windows: Windows
   declare protected readonly control: Int32Array
 
   /** `seed`: of the random windows, any number. */
@@ -92,10 +86,8 @@ export class Announcer {
     if (bearsEvent(word0)) return CHANGE
     if ((word0 & TICKETED) !== 0 && this.accounts.isDue(words, at + WORD_HASH)) return CHANGE
     this.windows.handles = handles
-    const hash = this.hash === 0 ? s.hashOf(words, at + WORD_HASH) : this.hash
-    this.hash = 0
     for (let tries = 0; tries < TRIES; tries++) {
-      const k = s.torrent(words, at + WORD_HASH, hash)
+      const k = s.torrent(words, at + WORD_HASH, this.guess)
       if (k < 0) {
         this.nothing()
         return CHANGE
@@ -154,7 +146,7 @@ export class Announcer {
     this.windows.handles = handles
     for (let tries = 0; tries < TRIES * 16; tries++) {
       const before = s.indexSequence
-      const k = s.torrent(words, at + WORD_HASH)
+      const k = s.torrent(words, at + WORD_HASH, this.guess)
       if (k < 0) {
         this.nothing()
         this.known = false
@@ -194,39 +186,6 @@ export class Announcer {
     const k = s.torrent(words, at)
     if (k < 0) this.nothing()
     else this.counts(k)
-  }
-
-  /** Notes an info_hash at words[at] for `warm`, at most WARM_MOST before it; returns its hash. */
-  willLook(words: Int32Array, at: number): number {
-    const hash = this.store.hashOf(words, at)
-    if (this.warmCount < WARM_MOST) this.warmSlots[this.warmCount++] = hash
-    return hash
-  }
-
-  /**
-   * Reads, once a batch, what the announces noted by `willLook` are about to read. Independent loads wait for
-   * memory together, dependent ones one after the other: with cold caches this saves a fifth of an announce.
-   */
-  warm(): void {
-    const slots = this.warmSlots
-    const { index } = this.store
-    const T = this.torrents
-    const { words } = this.store.peers4
-    const n = this.warmCount
-    const base = 1 << this.control[C_INDEX_LEVEL]!
-    let sum = 0
-    for (let i = 0; i < n; i++) {
-      const entry = index[base + (slots[i]! & (base - 1))]!
-      const k = entry > 0 ? (entry - 1) * RECORD : 0
-      slots[i] = k
-      sum ^= T[k]!
-    }
-    for (let i = 0; i < n; i++) {
-      const k = slots[i]!
-      sum ^= words[T[k + T_LEECHERS]! * 3]! ^ words[T[k + T_SEEDERS]! * 3]!
-    }
-    this.warmCount = 0
-    this.warmed = sum
   }
 
   /**

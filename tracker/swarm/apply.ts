@@ -2,7 +2,7 @@
 // expire here, by the entry's time. Refuses: anything that two members could see differently.
 
 import { type AccessList, changeAccess } from './access.ts'
-import { AWAY, KIND_MASK, LEAVE, loggedWords } from './change.ts'
+import { AWAY, IPV6, KIND_MASK, LEAVE, loggedWords } from './change.ts'
 import { WINDOW_MS } from './connection-id.ts'
 import type { CredentialChange } from './credential-entry.ts'
 import {
@@ -50,6 +50,7 @@ import {
 import { LEVEL as KNOWN_LEVEL, LevelUnknown } from './level.ts'
 import { changeNetworks } from './networks.ts'
 import { publicationWords } from './publications.ts'
+import { AHEAD_MOST, ReadAhead } from './read-ahead.ts'
 import { rehash } from './rehash.ts'
 import { replaceSwarms } from './replace.ts'
 import {
@@ -84,6 +85,7 @@ export class Apply {
   private readonly events: ApplyEvents
   private readonly staging: Staging
   private readonly issuing: Issuing
+  private readonly ahead: ReadAhead
   private words = new Int32Array(1 << 18)
   /** The same memory. */
   private bytes = new Uint8Array(this.words.buffer)
@@ -94,6 +96,7 @@ export class Apply {
     this.staging = staging
     this.table = new Table(store)
     this.issuing = new Issuing(store)
+    this.ahead = new ReadAhead(store)
     this.events = events
     if (store.control[C_MAGIC] === 0) markBorn(store)
   }
@@ -195,14 +198,8 @@ export class Apply {
       const count = w[at + 2]!
       const end = at + PART_WORDS + w[at + 3]!
       if (w[at]! >>> 16 === CHANGES) {
-        for (let o = at + PART_WORDS, i = 0; i < count; i++) {
-          const word0 = w[o]!
-          const kind = word0 & KIND_MASK
-          if (kind === LEAVE) table.leave(w, o)
-          else if (kind === AWAY) leaveHome(this.store, member, incarnation)
-          else table.put(w, o)
-          o += loggedWords(word0)
-        }
+        for (let o = at + PART_WORDS, i = 0; i < count; i += AHEAD_MOST)
+          o = this.changes(w, o, Math.min(count - i, AHEAD_MOST))
         this.events.part(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
       } else if (w[at]! >>> 16 === PUBLICATIONS) {
         for (let o = at + PART_WORDS, i = 0; i < count; i++) {
@@ -213,6 +210,26 @@ export class Apply {
       } else unpackTouches(this.bytes, (at + PART_WORDS) * 4, end * 4, count, table)
       at = end
     }
+  }
+
+  /** `count` logged records from w[from] on; returns where the next one begins. */
+  private changes(w: Int32Array, from: number, count: number): number {
+    const { table, ahead } = this
+    let o = from
+    for (let i = 0; i < count; i++, o += loggedWords(w[o]!)) {
+      const v6 = (w[o]! & IPV6) !== 0
+      const infoHash = o + (v6 ? 5 : 2)
+      ahead.note(i, w, infoHash, w[o + 1]!, w[o]!, w[infoHash + 5]!)
+    }
+    ahead.forChanges()
+    o = from
+    for (let i = 0; i < count; i++, o += loggedWords(w[o]!)) {
+      const kind = w[o]! & KIND_MASK
+      if (kind === LEAVE) table.leave(w, o)
+      else if (kind === AWAY) leaveHome(this.store, table.member, table.incarnation)
+      else table.put(w, o, ahead.guesses[i]!)
+    }
+    return o
   }
 
   /**

@@ -22,6 +22,8 @@ const JOIN_AT = 32
 
 export const sizeOf = (word: number): number => word & SIZE_MASK
 export const formOf = (word: number): number => word >>> 26
+/** Of a directory: the top `depth` bits of a hash, also where those are none. */
+export const slotOf = (hash: number, depth: number): number => (hash >>> 1) >> (31 - depth)
 
 export class Family {
   /** Half-words a unit, and of its key (address and port, or the whole tag unit). */
@@ -32,6 +34,7 @@ export class Family {
   declare readonly units: Uint16Array<SharedArrayBuffer>
   /** The same bytes as 32-bit words. */
   declare readonly words: Int32Array<SharedArrayBuffer>
+  declare readonly view: DataView
   declare readonly details: Int32Array<SharedArrayBuffer>
   declare readonly pages: Pages
   /** The bits that numbers of units may have above their 25th. */
@@ -66,6 +69,7 @@ export class Family {
     this.hashLength = options.hashLength
     this.units = new Uint16Array(options.units)
     this.words = new Int32Array(options.units)
+    this.view = new DataView(options.units)
     this.details = new Int32Array(options.details ?? new SharedArrayBuffer(0))
     this.pages = options.pages
     this.highUnits = (1 << (32 - Math.clz32((options.pages.limit * PAGE - 1) >>> 25))) - 1
@@ -106,17 +110,27 @@ export class Family {
     return this.scan(page * PAGE, Math.min(this.pages.count(page), PAGE))
   }
 
-  /** A unit begins with a word of its key. */
+  /** Units whose key ends as ours are looked at: peers of one network begin alike. */
   private scan(first: number, count: number): number {
-    const { words, units, key, keyLength } = this
-    const stride = this.stride >> 1
-    const head = key[0]! | (key[1]! << 16)
-    for (let i = 0, q = first * stride; i < count; i++, q += stride) {
-      if (words[q] !== head) continue
-      let j = 2
-      while (j < keyLength && units[2 * q + j] === key[j]) j++
-      if (j === keyLength) return first + i
+    const { units, key, keyLength, stride } = this
+    const at = keyLength - 2
+    const tail = key[at]! | (key[at + 1]! << 16)
+    const end = first + count
+    for (let unit = this.seek(first, end, at, tail); unit >= 0; unit = this.seek(unit + 1, end, at, tail)) {
+      let j = 0
+      while (j < at && units[unit * stride + j] === key[j]) j++
+      if (j === at) return unit
     }
+    return -1
+  }
+
+  /** The first of units from..end that has these 32 bits from half-word `at` on, or -1. Any range is safe. */
+  seek(from: number, end: number, at: number, word: number): number {
+    const { view, stride } = this
+    if (!(from >= 0 && end * stride <= this.units.length)) return -1
+    const step = stride << 1
+    for (let unit = from | 0, q = (from * stride + at) * 2; unit < end; unit++, q += step)
+      if (view.getInt32(q, true) === word) return unit
     return -1
   }
 
@@ -132,19 +146,16 @@ export class Family {
     let n = word & SIZE_MASK
     if (form > WHOLE) {
       const hash = this.hashing.peer4(address, port)
-      const page = this.directory.words[first + this.slot(hash, form - 32)]!
+      const page = this.directory.words[first + slotOf(hash, form - 32)]!
       first = page * PAGE
       n = this.pages.count(page)
     }
     if (n > PAGE) n = PAGE
     const end = first + n
-    for (let unit = first, q = first * 3; unit < end; unit++, q += 3)
-      if (w[q] === address && (w[q + 1]! & 0xffff) === port) return unit
+    const tail = (address >>> 16) | (port << 16)
+    for (let unit = this.seek(first, end, 1, tail); unit >= 0; unit = this.seek(unit + 1, end, 1, tail))
+      if (w[unit * 3] === address) return unit
     return -1
-  }
-
-  private slot(hash: number, depth: number): number {
-    return depth === 0 ? 0 : hash >>> (32 - depth)
   }
 
   /**
@@ -271,7 +282,7 @@ export class Family {
 
   /** Of a set with a directory: the page where units of this hash lie. */
   leafOf(set: Int32Array, at: number, hash: number): number {
-    return this.directory.words[set[at]! + this.slot(hash, formOf(set[at + 1]!) - 32)]!
+    return this.directory.words[set[at]! + slotOf(hash, formOf(set[at + 1]!) - 32)]!
   }
 
   eachLeaf(set: Int32Array, at: number, visit: (page: number) => void): void {
@@ -354,7 +365,7 @@ export class Family {
     const hash = this.hashKey()
     for (;;) {
       const depth = formOf(set[at + 1]!) - 32
-      const page = this.directory.words[set[at]! + this.slot(hash, depth)]!
+      const page = this.directory.words[set[at]! + slotOf(hash, depth)]!
       const count = this.pages.count(page)
       if (count < PAGE) {
         this.pages.setLeaf(page, count + 1, this.pages.depth(page))
@@ -400,7 +411,7 @@ export class Family {
     this.pages.setLeaf(page, stay, local + 1)
     this.pages.setLeaf(twin, gone, local + 1)
     const span = 2 ** (depth - local)
-    const first = Math.floor(this.slot(hash, depth) / span) * span + span / 2
+    const first = Math.floor(slotOf(hash, depth) / span) * span + span / 2
     const root = set[at]!
     this.directory.guard(root + first, span / 2)
     this.directory.words.fill(twin, root + first, root + first + span / 2)
@@ -411,7 +422,7 @@ export class Family {
   private joinLeaf(set: Int32Array, at: number, hash: number): void {
     const depth = formOf(set[at + 1]!) - 32
     const root = set[at]!
-    const slot = this.slot(hash, depth)
+    const slot = slotOf(hash, depth)
     const page = this.directory.words[root + slot]!
     const local = this.pages.depth(page)
     if (local === 0) return

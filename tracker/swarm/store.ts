@@ -44,6 +44,7 @@ const {
   T_LEECHERS,
   T_SEEDERS,
   T_SEQUENCE,
+  T_STATE,
 } = layout
 
 /** Order of the buffers for snapshots and copy on write; only ever added to at the end. */
@@ -163,8 +164,24 @@ export class Store {
     return this.hashing.infoHash(words, at)
   }
 
-  /** Word offset of the torrent record of the info_hash at words[at], or -1. `sequence` is set when found. */
-  torrent(words: Int32Array, at: number, hash = this.hashOf(words, at)): number {
+  /**
+   * Word offset of the torrent record of the info_hash at words[at], or -1. `sequence` is set when found.
+   * `guess`: a record that is tried first (read-ahead.ts).
+   */
+  torrent(words: Int32Array, at: number, guess = -1): number {
+    return guess >= 0 && this.isOf(guess, words, at) ? guess : this.search(words, at)
+  }
+
+  /** The sequence number first: the record may become another torrent's at any time. */
+  private isOf(k: number, words: Int32Array, at: number): boolean {
+    const T = this.torrents
+    this.sequence = Atomics.load(T, k + T_SEQUENCE)
+    const head = (T[k]! ^ words[at]!) | (T[k + 1]! ^ words[at + 1]!) | (T[k + 2]! ^ words[at + 2]!)
+    return (head | (T[k + 3]! ^ words[at + 3]!) | (T[k + 4]! ^ words[at + 4]!)) === 0 && T[k + T_STATE] !== 0
+  }
+
+  private search(words: Int32Array, at: number): number {
+    const hash = this.hashOf(words, at)
     const level = this.control[C_INDEX_LEVEL]!
     const k = this.probe(words, at, hash, level)
     if (k >= 0) return k
@@ -177,24 +194,12 @@ export class Store {
     const index = this.index
     const base = 1 << level
     const mask = base - 1
-    const a = words[at]!
-    const b = words[at + 1]!
-    const c = words[at + 2]!
-    const d = words[at + 3]!
-    const e = words[at + 4]!
     let slot = hash & mask
     for (let n = 0; n < MAX_PROBES; n++) {
       const entry = index[base + slot]!
       if (entry === 0) return -1
-      if (entry > 0) {
-        const k = (entry - 1) * RECORD
-        if (T[k] === a && T[k + 1] === b && T[k + 2] === c && T[k + 3] === d && T[k + 4] === e) {
-          // Looked at twice: the record may have become another torrent's between the first look and the
-          // sequence number. (Atomic loads are calls, 30 ns each: only where the order matters.)
-          this.sequence = Atomics.load(T, k + T_SEQUENCE)
-          if (T[k] === a && T[k + 1] === b && T[k + 2] === c && T[k + 3] === d && T[k + 4] === e) return k
-        }
-      }
+      const k = (entry - 1) * RECORD
+      if (entry > 0 && T[k] === words[at] && this.isOf(k, words, at)) return k
       slot = (slot + 1) & mask
     }
     return -1

@@ -70,8 +70,9 @@ export class Table {
 
   /**
    * A peer is here: `words[at..]` is a logged record (change.ts). Nothing happens if it may not be stored.
+   * `guess`: as `Store.torrent` takes it.
    */
-  put(words: Int32Array, at: number): void {
+  put(words: Int32Array, at: number, guess = -1): void {
     const s = this.store
     const word0 = words[at]!
     const hash = at + ((word0 & IPV6) !== 0 ? 5 : 2)
@@ -79,7 +80,7 @@ export class Table {
       this.store.count('changes_denied')
       return
     }
-    let k = s.torrent(words, hash)
+    let k = s.torrent(words, hash, guess)
     const tickets = ticketMode(s) !== TICKETS_OFF
     if (tickets && !this.accounting.admits(words, at, hash)) {
       s.count('peers_refused_by_ticket')

@@ -49,20 +49,19 @@ export function findTagged(store: Store, k: number, v6: boolean, tag: number): F
 }
 
 /** The tag is the last word of a unit. */
-function scanTags(family: Family, first: number, count: number, tag: number): number {
-  const { words } = family
-  const stride = family.stride >> 1
-  let q = (first + 1) * stride - 1
-  for (let i = 0; i < count; i++, q += stride) if (words[q] === tag) return first + i
-  return -1
-}
+const scanTags = (family: Family, first: number, count: number, tag: number): number =>
+  family.seek(first, first + count, family.stride - 2, tag)
 
 function scanLeaves(family: Family, set: Int32Array, at: number, tag: number): number {
-  let found = -1
-  family.eachLeaf(set, at, (page) => {
-    if (found < 0) found = scanTags(family, page * PAGE, family.pages.count(page), tag)
-  })
-  return found
+  const { directory, pages } = family
+  const depth = formOf(set[at + 1]!) - 32
+  for (let slot = 0; slot < 1 << depth; ) {
+    const page = directory.words[set[at]! + slot]!
+    const unit = scanTags(family, page * PAGE, pages.count(page), tag)
+    if (unit >= 0) return unit
+    slot += 1 << Math.max(0, depth - pages.depth(page))
+  }
+  return -1
 }
 
 /** Asks the tag index for the address hashes of `tag`, and looks into the leaf of each. */

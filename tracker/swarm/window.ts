@@ -4,10 +4,15 @@
 // allocate.
 
 import { addressClass4, addressClass6, PUBLIC } from './address.ts'
-import { type Family, formOf, sizeOf } from './family.ts'
-import { PAGE } from './layout.ts'
-import { WHOLE } from './pages.ts'
+import type { Family } from './family.ts'
+import * as sets from './family.ts'
+import * as layout from './layout.ts'
+import * as pages from './pages.ts'
 import { tagOf } from './twins.ts'
+
+const { formOf, sizeOf, slotOf } = sets
+const { PAGE } = layout
+const { WHOLE } = pages
 
 /** Leaves looked at for one set of one answer, at the most. */
 const MAX_LEAVES = 256
@@ -27,17 +32,21 @@ export class Windows {
   /** Receives a handle a peer (`Announcer.peerId`), or null. */
   handles: Int32Array | null = null
   handle = 0
+  /** Drawn beforehand for the next `write`: its top bits name the leaves to begin with. 0: not drawn yet. */
+  lot = 0
   declare private random: number
-  /** The buffer last written to, and the same bytes as 32-bit words. */
+  /** The buffer last written to, and the same bytes. */
   private out: Uint16Array = new Uint16Array(0)
-  private out32: Int32Array = new Int32Array(0)
+  private view: DataView = new DataView(this.out.buffer)
+  /** IPv4 is written, and nobody is left out but who asks. */
+  private plain = false
 
   constructor(seed: number) {
     this.random = seed | 0 || 88172645
   }
 
   /** xorshift32 (Marsaglia). */
-  private draw(): number {
+  draw(): number {
     let r = this.random
     r ^= r << 13
     r ^= r >>> 17
@@ -51,154 +60,106 @@ export class Windows {
    * offset.
    */
   write(f: Family, set: Int32Array, at: number, want: number, out: Uint16Array, o: number): number {
+    const lot = this.lot === 0 ? this.draw() : this.lot
+    this.lot = 0
     const mine = this.me < 0 ? 0 : 1
     const inLeechers = this.seeder === this.meOther ? mine : 0
-    const l = sizeOf(set[at + 1]!) - inLeechers
-    const s = sizeOf(set[at + 3]!) - (mine - inLeechers)
-    let leechers = l
-    let seeders = s
-    const r = this.draw()
-    if (l + s > want) {
-      // One peer more or less by chance, so that the proportion holds on average.
-      leechers = this.seeder ? want : ((want * l) / (l + s) + (r & 0xffff) / 65536) | 0
-      if (leechers > l) leechers = l
-      if (want - leechers > s) leechers = want - s
-      seeders = want - leechers
-    }
-    let d = o
-    if (leechers > 0) d = this.window(f, set[at]!, set[at + 1]!, leechers, this.draw(), out, d)
-    if (seeders > 0) d = this.window(f, set[at + 2]!, set[at + 3]!, seeders, this.draw(), out, d)
-    return d
-  }
-
-  private window(
-    f: Family,
-    root: number,
-    word: number,
-    count: number,
-    r: number,
-    out: Uint16Array,
-    o: number,
-  ): number {
-    const form = formOf(word)
-    if (form <= WHOLE) {
-      const size = sizeOf(word)
-      const n = Math.min(size, PAGE)
-      const start = n <= count ? 0 : ((r & 0xffff) * n) >>> 16
-      return f.stride === 6 && !this.picky
-        ? this.run4(f, root, n, start, count, out, o)
-        : this.run(f, root, n, start, count, out, o)
-    }
-    const depth = form - 32
-    const slots = 1 << depth
-    // Other bits than `start` below takes, or page and place in it would go together.
-    let slot = depth === 0 ? 0 : Math.imul(r, 0x9e3779b1) >>> (32 - depth)
-    let left = count
-    let d = o
-    let walked = 0
-    for (let leaves = 0; leaves < MAX_LEAVES && left > 0 && walked < slots; leaves++) {
-      const page = f.directory.words[root + slot]!
-      const n = f.pages.count(page)
-      const span = 1 << Math.max(0, depth - f.pages.depth(page))
-      if (n > 0 && n <= PAGE) {
-        const start = leaves === 0 ? ((r & 0xffff) * n) >>> 16 : 0
-        const to =
-          f.stride === 6 && !this.picky
-            ? this.run4(f, page * PAGE, n, start, left, out, d)
-            : this.run(f, page * PAGE, n, start, left, out, d)
-        left -= (to - d) / f.keyLength
-        d = to
-      }
-      const next = (slot | (span - 1)) + 1
-      walked += next - slot
-      slot = next & (slots - 1)
-    }
-    return d
-  }
-
-  /** Is there more to look at than who asks? */
-  private get picky(): boolean {
-    return this.hidden || this.tag !== 0 || this.handles !== null
-  }
-
-  /**
-   * IPv4 units first + (start, start + 1, ... mod n) but the asker, at most `count` of them: 6 bytes each to
-   * `out`.
-   */
-  private run4(
-    f: Family,
-    first: number,
-    n: number,
-    start: number,
-    count: number,
-    out: Uint16Array,
-    o: number,
-  ): number {
-    const d = this.stretch4(f, first + start, first + n, count, out, o)
-    const left = (count - (d - o) / 3) | 0
-    return left > 0 && start > 0 ? this.stretch4(f, first, first + start, left, out, d) : d
-  }
-
-  /** Units from..to but the asker, at most `count`. Two peers are three words: pairs are written as such. */
-  private stretch4(f: Family, from: number, to: number, count: number, out: Uint16Array, o: number): number {
-    const me = this.me
-    if (me >= from && me < to) {
-      const d = this.copy4(f, from, Math.min(me, from + count), out, o)
-      const left = count - (((d - o) / 3) | 0)
-      return left > 0 ? this.copy4(f, me + 1, Math.min(to, me + 1 + left), out, d) : d
-    }
-    return this.copy4(f, from, Math.min(to, from + count), out, o)
-  }
-
-  private copy4(f: Family, from: number, to: number, out: Uint16Array, o: number): number {
-    const w = f.words
-    let d = o
-    let q = from * 3
-    let end = to * 3
-    if (q >= end) return d
+    const ofLeechers = set[at + 1]!
+    const ofSeeders = set[at + 3]!
+    const l = sizeOf(ofLeechers) - inLeechers
+    const s = sizeOf(ofSeeders) - (mine - inLeechers)
+    // One peer more or less by chance, so that the proportion holds on average.
+    const share = this.seeder ? want : ((want * l) / (l + s || 1) + (lot & 0xff) / 256) | 0
+    const leechers = Math.min(l, Math.max(share, want - s))
+    const seeders = Math.min(s, want - leechers)
     if (out !== this.out) this.look(out)
-    const out32 = this.out32
-    if ((d & 1) !== 0) {
-      const a = w[q]!
-      out[d] = a
-      out[d + 1] = a >>> 16
-      out[d + 2] = w[q + 1]!
-      d += 3
-      q += 3
-    }
-    let e = d >> 1
-    for (end -= 3; q < end; q += 6, e += 3) {
-      const b = w[q + 3]!
-      out32[e] = w[q]!
-      out32[e + 1] = (w[q + 1]! & 0xffff) | (b << 16)
-      out32[e + 2] = (b >>> 16) | (w[q + 4]! << 16)
-    }
-    d = e << 1
-    if (q === end) {
-      const a = w[q]!
-      out[d] = a
-      out[d + 1] = a >>> 16
-      out[d + 2] = w[q + 1]!
-      d += 3
-    }
+    this.plain = f.stride === 6 && !this.hidden && this.tag === 0 && this.handles === null
+    const starts = this.draw()
+    let d = o
+    if (leechers > 0) d = this.window(f, set[at]!, ofLeechers, leechers, lot, starts & 0xffff, d)
+    if (seeders > 0) d = this.window(f, set[at + 2]!, ofSeeders, seeders, lot, starts >>> 16, d)
     return d
   }
 
   private look(out: Uint16Array): void {
     this.out = out
-    this.out32 = new Int32Array(out.buffer, out.byteOffset, out.length >> 1)
+    this.view = new DataView(out.buffer, out.byteOffset, out.byteLength)
+  }
+
+  /** `start`: where in the first block or leaf, in 65,536ths of it. */
+  private window(
+    f: Family,
+    root: number,
+    word: number,
+    count: number,
+    lot: number,
+    start: number,
+    o: number,
+  ): number {
+    if (formOf(word) > WHOLE) return this.leaves(f, root, formOf(word) - 32, count, lot, start, o)
+    const n = Math.min(sizeOf(word), PAGE)
+    const from = n <= count ? 0 : Math.imul(start, n) >> 16
+    return this.plain ? this.run4(f, root, n, from, count, o) : this.run(f, root, n, from, count, o)
+  }
+
+  private leaves(
+    f: Family,
+    root: number,
+    depth: number,
+    count: number,
+    lot: number,
+    start: number,
+    o: number,
+  ): number {
+    const slots = 1 << depth
+    const end = o + count * f.keyLength
+    let slot = slotOf(lot, depth)
+    let d = o
+    for (let leaves = 0, walked = 0, left = count; leaves < MAX_LEAVES && walked < slots; leaves++) {
+      const page = f.directory.words[root + slot]!
+      const n = Math.min(f.pages.count(page), PAGE)
+      const from = leaves === 0 ? Math.imul(start, n) >> 16 : 0
+      d = this.plain
+        ? this.run4(f, page * PAGE, n, from, left, d)
+        : this.run(f, page * PAGE, n, from, left, d)
+      if (d === end) break
+      left = (end - d) / f.keyLength
+      const span = 1 << Math.max(0, depth - f.pages.depth(page))
+      walked += span
+      slot = ((slot | (span - 1)) + 1) & (slots - 1)
+    }
+    return d
+  }
+
+  /**
+   * IPv4 units first + (start, start + 1, ... mod n) but the asker, at most `count` of them: 6 bytes each.
+   * The loop moves eight at once and looks at none; the asker is written over afterwards.
+   */
+  private run4(f: Family, first: number, n: number, start: number, count: number, o: number): number {
+    const { view: units } = f
+    const { view: out } = this
+    const me = this.me - first
+    const mine = ((me - n) & ~me) >>> 31
+    const taken = Math.min(count, n - mine)
+    const bytes = Math.imul(n, 12)
+    const end = Math.imul(first + n, 12)
+    // A set that is being changed may seem to lie anywhere.
+    if (taken <= 0 || first < 0 || (first + n) * 3 > f.words.length) return o
+    let q = Math.imul(first + start, 12)
+    let d = o << 1
+    for (const last = (d + Math.imul(taken, 6) - 6) | 0; d < last; d = (d + 6) | 0) {
+      out.setBigInt64(d, units.getBigInt64(q, true), true)
+      q = behind(q, end, bytes)
+    }
+    copy4(units, q, out, d)
+    const place = me - start + (n & ((me - start) >> 31))
+    if (mine === 1 && place < taken) copy4(units, behind(q, end, bytes), out, (o << 1) + place * 6)
+    return (d >> 1) + 3
   }
 
   /** The same for either family, looking at each peer. */
-  private run(
-    f: Family,
-    first: number,
-    n: number,
-    start: number,
-    count: number,
-    out: Uint16Array,
-    o: number,
-  ): number {
+  private run(f: Family, first: number, n: number, start: number, count: number, o: number): number {
+    const { out } = this
     const u = f.units
     const stride = f.stride
     const keyLength = f.keyLength
@@ -232,4 +193,13 @@ export class Windows {
       ) !== PUBLIC
     )
   }
+}
+
+/** The IPv4 unit that follows the one at byte q in a circle of `bytes` that ends at `end`. */
+const behind = (q: number, end: number, bytes: number): number =>
+  (q + 12 - (bytes & ((end - q - 13) >> 31))) | 0
+
+const copy4 = (units: DataView, q: number, out: DataView, d: number): void => {
+  out.setInt32(d, units.getInt32(q, true), true)
+  out.setInt16(d + 4, units.getInt16(q + 4, true), true)
 }

@@ -16,6 +16,7 @@ import { peersAnAddress } from '../swarm/room.ts'
 import type { Store } from '../swarm/store.ts'
 import { APPLIED, REFUSED } from '../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../threads/ring.ts'
+import { Ahead } from './ahead.ts'
 import {
   ANNOUNCES,
   BAD_ACTION,
@@ -61,9 +62,6 @@ const UNKNOWN_ACTION = message('unknown action')
 const NOT_ALLOWED = message('info_hash not allowed')
 const TRY_AGAIN = message('tracker cannot store this now, try again')
 
-/** Datagrams of an inbox whose hashes are kept; of others they are made again. */
-const HASHES_MOST = 1024
-
 export type PacketParts = {
   readonly store: Store
   readonly announcer: Announcer
@@ -107,8 +105,7 @@ export class Packets {
   again = false
   /** ...and is not put off any more, but goes through the log, as a change does. */
   insists = false
-  /** By datagram of the inbox: what `readAhead` has hashed and `handle` has not looked at yet; 0: nothing. */
-  private readonly hashes = new Int32Array(HASHES_MOST)
+  declare readonly ahead: Ahead
   declare private random: number
   private nowMs = 0
   private intervalSeconds = 1800
@@ -131,6 +128,7 @@ export class Packets {
     this.peers4Most = Math.floor((parts.answerBytes - 20) / 6)
     this.peers6Most = Math.floor((parts.answerBytes - 20) / 18)
     this.scrapeMost = Math.min(SCRAPE_MOST, Math.floor((parts.answerBytes - 8) / 12))
+    this.ahead = new Ahead(parts)
     this.gate = new Gate(parts.store)
     this.tickets = new Tickets(parts.store, this.gate)
     this.random = parts.seed | 0 || 88172645
@@ -162,15 +160,6 @@ export class Packets {
     if (this.budget !== null) this.budget.ownedMost = peersAnAddress(this.store)
   }
 
-  /** Before a batch is decided: reads ahead what its announces will look at (`Announcer.warm`). */
-  readAhead(inbox: Inbox, from: number, n: number): void {
-    const { words, strideWords, lengths } = inbox
-    for (let i = from; i < from + n; i++)
-      if (lengths[i * 16 + 14]! >= ANNOUNCE_BYTES && words[i * strideWords + 2] === ANNOUNCE)
-        this.hashes[i] = this.announcer.willLook(words, i * strideWords + 4)
-    this.announcer.warm()
-  }
-
   /**
    * Is datagram i a connect that can be answered? It needs no leader and no lease, only the key: IDs are the
    * cluster's and say nothing about a swarm.
@@ -195,8 +184,6 @@ export class Packets {
    */
   handle(inbox: Inbox, i: number, outbox: Outbox, socket: number): number {
     const length = inbox.lengths[i * 16 + 14]!
-    const hash = this.hashes[i]! | 0
-    this.hashes[i] = 0
     const words = inbox.words
     const w = i * inbox.strideWords
     if (length < CONNECT_BYTES) {
@@ -244,7 +231,7 @@ export class Packets {
       return 0
     }
     if (action === ANNOUNCE) {
-      this.announcer.hash = hash
+      this.ahead.take(i)
       if (length < ANNOUNCE_BYTES) return this.fault(outbox, words[w + 3]!, CUT_SHORT, MALFORMED)
       if (this.ticketMode !== TICKETS_OFF) {
         const why = this.tickets.judge(inbox, i)
@@ -290,7 +277,7 @@ export class Packets {
     // The record is written where it would be taken from; if nothing changes, the next request overwrites it.
     const ring = this.ring.words
     const at = this.ring.at(this.ring.tail)
-    ring[at + 1] = a0
+    ring[at + 1] = a0 | 0
     if (v6) this.restOf6(ring, at, a1, a2, a3)
     ring[at + 5] = words[w + 4]!
     ring[at + 6] = words[w + 5]!
@@ -343,7 +330,7 @@ export class Packets {
 
   private held(outbox: Outbox, o: number, transaction: number): number {
     this.counts[NOT_STORED]!++
-    return this.head(outbox, o, transaction, HELD_SECONDS)
+    return this.head(outbox, o, transaction, Math.min(HELD_SECONDS, this.intervalSeconds))
   }
 
   /** An IPv4 address is one word: nobody reads the three others. */
@@ -385,7 +372,7 @@ export class Packets {
    * The first 20 bytes of an announce answer, around what the Announcer has found. Returns the answer's
    * bytes.
    */
-  private head(outbox: Outbox, o: number, transaction: number, most = this.intervalSeconds): number {
+  private head(outbox: Outbox, o: number, transaction: number, whole = this.intervalSeconds): number {
     const { announcer } = this
     let r = this.random
     r ^= r << 13
@@ -393,11 +380,10 @@ export class Packets {
     r ^= r << 5
     this.random = r
     // 0.9 to 1.0 of the interval, so that clients that came together do not come back together.
-    const whole = Math.min(most, this.intervalSeconds)
     const interval = whole - (((r >>> 16) * ((whole / 10) | 0)) >>> 16)
     const out = outbox.words
     out[o] = ANNOUNCE
-    out[o + 1] = transaction
+    out[o + 1] = transaction | 0
     out[o + 2] = swap(interval)
     out[o + 3] = swap(announcer.leechers)
     out[o + 4] = swap(announcer.seeders)
@@ -478,6 +464,7 @@ export class Packets {
     const at = this.ring.at(slot)
     if (this.announcer.denied(this.ring.words, at))
       return this.fault(outbox, transaction, NOT_ALLOWED, DENIALS)
+    this.ahead.take(slot)
     const found = this.announcer.answer(
       this.ring.words,
       at,

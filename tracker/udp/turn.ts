@@ -3,6 +3,7 @@
 // event loop. Refuses: offsets and hashing (packet.ts); to answer anything but connects while no lease holds,
 // tested before every batch that is sent.
 
+import { AHEAD_MOST } from '../swarm/read-ahead.ts'
 import { APPLIED, type OutcomeRing } from '../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../threads/ring.ts'
 import { type Control, STOPPING } from '../threads/state.ts'
@@ -39,8 +40,6 @@ import { bearsEvent, looksLikeConnect } from './words.ts'
 const COLD_TURNS = 8
 /** After a batch smaller than this the socket is taken to be empty, until poll says otherwise. */
 const MORE_LEAST = 16
-/** Datagrams of a batch for which reading ahead pays. */
-const READ_AHEAD_LEAST = 4
 /** Milliseconds. */
 export const LONGEST_SLEEP_MS = 250
 /** While requests or outcomes wait for a lease. */
@@ -169,7 +168,7 @@ export class Turn {
 
   /** Answers of changes whose outcome is there. */
   private release(): boolean {
-    const { outcomes, pending } = this.parts
+    const { outcomes, packets, pending } = this.parts
     let busy = false
     const again = pending.againCount
     pending.againCount = 0
@@ -180,6 +179,7 @@ export class Turn {
       busy = true
       const { first, count, outcome } = outcomes
       for (let j = 0; j < count; j++) {
+        if (j % AHEAD_MOST === 0) packets.ahead.ofChanges(first + j, count - j)
         const slot = pending.slot((first + j) | 0)
         if (slot >= 0) this.releaseOne(slot, outcome)
       }
@@ -282,7 +282,7 @@ export class Turn {
     const { packets } = this.parts
     const { outbox } = place.socket
     if (outbox.count + n > outbox.slots) this.send(place, inbox)
-    if (n >= READ_AHEAD_LEAST) packets.readAhead(inbox, from, n)
+    packets.ahead.ofDatagrams(inbox, from, n)
     for (let i = from; i < from + n; i++) this.answer(place, inbox, i)
   }
 
