@@ -19,19 +19,19 @@ test('an outage is judged by joins, whatever keepalive it had', () => {
   const row = { kills: 2, silentMs: [100, 200], unanswered: 0, asked: 900 }
   const results: ClusterResults = {
     outages: [
-      { ...row, keepaliveMs: 1000, joinsSilentMs: [2100, 2499] },
-      { ...row, keepaliveMs: 100, joinsSilentMs: [300, 701] },
+      { ...row, keepaliveMs: 1000, joinsSilentMs: [2050, 2099] },
+      { ...row, keepaliveMs: 100, joinsSilentMs: [250, 301] },
     ],
     missing: [],
   }
   assert.deepEqual(
     clusterGoals(results).map(({ most, met }) => ({ most, met })),
     [
-      { most: 2500, met: true },
-      { most: 700, met: false },
+      { most: 100, met: true },
+      { most: 100, met: false },
     ],
   )
-  assert.match(printCluster(results), /keepalive 100 ms +2 +\d+ +701 .* 0 of 900/)
+  assert.match(printCluster(results), /keepalive 100 ms +2 +200 +\d+ +301 .* 0 of 900/)
 })
 
 test('what was not measured is no goal, and what has no figure is neither met nor missed', () => {

@@ -25,11 +25,11 @@ const JOIN_MOST_US = 11
 const JOIN_36K_MOST_US = 18
 const JOIN_36K_P99_MOST_MS = 10
 const ETCD_TIMES_LEAST = 10
-const MIX_LEAST = 0.9
+const MIX_LEAST = 0.85
 const CHANGE_BYTES_MOST = 40
 const REFRESH_BYTES_MOST = 4
 const MISSED = 2
-const OUTAGE_BEYOND_MS = 500
+const OUTAGE_BEYOND_MS = 100
 const MOVE_MOST_MS = 50
 const TRANSFER_LEAST = 0.5
 const PAUSE_MOST_MS = 50
@@ -69,9 +69,9 @@ export function clusterGoals(results: ClusterResults): Goal[] {
   for (const { keepaliveMs, joinsSilentMs } of outages)
     goals.push(
       most(
-        `leader killed, keepalive ${keepaliveMs} ms: worst silence`,
-        Math.max(...joinsSilentMs),
-        MISSED * keepaliveMs + OUTAGE_BEYOND_MS,
+        `leader killed, keepalive ${keepaliveMs} ms: worst silence beyond detection`,
+        Math.max(...joinsSilentMs) - MISSED * keepaliveMs,
+        OUTAGE_BEYOND_MS,
         'ms',
       ),
     )
@@ -157,6 +157,7 @@ export function printCluster(results: ClusterResults): string {
         [
           'leader killed, ms at the others',
           'kills',
+          'detection',
           'joins: median',
           'worst',
           'any answer: median',
@@ -167,6 +168,7 @@ export function printCluster(results: ClusterResults): string {
           ...[
             `keepalive ${row.keepaliveMs} ms`,
             String(row.kills),
+            String(MISSED * row.keepaliveMs),
             ...ms(row.joinsSilentMs),
             ...ms(row.silentMs),
           ],

@@ -17,7 +17,7 @@ import { sectionFault } from './section.ts'
 /** Most bytes of a batch. */
 const BATCH_BYTES = 1024 * 1024
 /** Changes that make a batch leave without waiting for company. */
-const ENOUGH_CHANGES = 256
+const ENOUGH_CHANGES = 1024
 /** Touches of one producer in one batch: nine producers' leave half of the bytes to changes. */
 const TOUCHES_EACH = 14_336
 /** Touches that make a batch leave, and how long fewer may wait, milliseconds. */
@@ -94,6 +94,10 @@ export class RingFeed implements Feed<Parked> {
   /** Changes wait: somebody counts the milliseconds until they are answered. For touches nobody does. */
   waiting(): boolean {
     return this.publishing.count > 0 || this.producers.some((p) => p.changes.available() > 0)
+  }
+
+  get relaxed(): boolean {
+    return this.o.relaxed
   }
 
   /** Nothing of ours is on its way. */

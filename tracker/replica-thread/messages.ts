@@ -40,8 +40,6 @@ export type ReplicaOptions = {
   readonly lingerMs: number
   /** Bytes of log after which a snapshot is taken and the log cut. */
   readonly snapshotLogBytes: number
-  /** Scheduler slice of the replica thread, nanoseconds (Linux 6.12+); 0: the system's. */
-  readonly sliceNanoseconds?: number
   /** The cluster's level is raised once every replica has run for its own time of this, milliseconds. */
   readonly raiseLevelAfterMs?: number
   /** A change waits at most this long for its outcome, milliseconds. */

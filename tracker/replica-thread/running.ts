@@ -77,7 +77,13 @@ class Running {
         now: monotonicMs,
         between: (nowMs) => this.between(nowMs),
         published: () => this.publish(),
-        sleep: () => this.sleeper.sleep(feed, control, (nowMs) => this.due(nowMs)),
+        sleep: () =>
+          this.sleeper.sleep(
+            feed,
+            control,
+            (nowMs) => this.due(nowMs),
+            (nowMs) => member.inRound(nowMs),
+          ),
         pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
         failing: (error) => {
           this.diskError = error?.message ?? ''

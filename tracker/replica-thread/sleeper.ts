@@ -16,13 +16,14 @@ export class Sleeper {
   }
 
   /**
-   * Until something comes in or is due. While changes wait (for company, for a leader) the rings are not
-   * watched: each front end's next batch would wake this thread for nothing.
+   * Until something comes in or is due. While changes wait (for company, for a leader), or would have to
+   * (`inRound`), the rings are not watched: each front end's next batch would wake this thread for nothing.
    */
   async sleep(
     feed: Pick<RingFeed, 'waiting'>,
     control: Pick<Control, 'sleepReplica' | 'replicaAwake'>,
     due: (nowMs: number) => number,
+    inRound: (nowMs: number) => boolean = () => false,
   ): Promise<void> {
     // Asked before what is due: that answer knows of what waits now, and what comes later ends the sleep. The
     // other way round a change that came in between would wait for the next heartbeat.
@@ -33,7 +34,7 @@ export class Sleeper {
     const woken = new Promise<void>((resolve) => {
       this.wakeUp = resolve
     })
-    if (waits) {
+    if (waits || inRound(nowMs)) {
       const timer = setTimeout(() => this.wakeUp?.(), Math.max(1, ms))
       await woken
       clearTimeout(timer)

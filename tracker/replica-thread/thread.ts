@@ -39,13 +39,6 @@ const main = async (): Promise<void> => {
   } catch {
     // Only Linux names threads this way; nothing depends on it.
   }
-  const slice = options.sliceNanoseconds ?? 0
-  // Where there are no system calls the thread has the system's slice.
-  if (slice > 0)
-    await import('../native/scheduler.ts').then(
-      (s) => s.setSchedulerSlice(slice),
-      () => {},
-    )
   port.on('message', early)
   const slowness = new Slowness()
   const log = await openLog(slowable(await disk(), slowness), {

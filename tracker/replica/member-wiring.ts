@@ -100,6 +100,7 @@ export function wire<T>(options: MemberOptions<T>, nowMs: number, hooks: Hooks):
   const leading: Leading<T> = new Leading({
     ...{ id, incarnation, feed, linger, forward },
     held: () => hooks.joint().underWay !== null,
+    uncommitted: () => replica.status.commit < replica.status.lastIndex,
     notice: (to, its, number) => transport.sendNotice(group, to, its, number, NOTICE_REFUSED),
     onLeading: hooks.leads,
     term: () => replica.status.term,

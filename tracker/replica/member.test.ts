@@ -54,6 +54,22 @@ test('several members’ batches share entries, and commit notices ride on appen
   assert.ok(c.leader!.member.commitNotices > 20, `${c.leader!.member.commitNotices}`)
 })
 
+test('under load an entry waits for the one before it, unless a round takes long', async () => {
+  const mostUncommitted = async (delayMs: number): Promise<number> => {
+    const c = await Cluster.of(THREE, { delayMs })
+    await served(c)
+    let most = 0
+    for (let i = 0; i < 200; i++) {
+      await traffic(c, 1)
+      const { lastIndex, commit } = c.leader!.member.replica.status
+      most = Math.max(most, lastIndex - commit)
+    }
+    return most
+  }
+  assert.equal(await mostUncommitted(5), 1)
+  assert.ok((await mostUncommitted(150)) > 1)
+})
+
 test('the leader is killed after any number of frames: nothing answered is lost, nothing waits for ever', async () => {
   for (let frames = 1; frames < 40; frames += 3) {
     const c = await Cluster.of(THREE, { seed: frames })

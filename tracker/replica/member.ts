@@ -145,7 +145,7 @@ export class Member<T> {
     this.stall.judge(this.replica.confState, this.status.term, nowMs)
     this.stand()
     this.moves.turn(this.status, nowMs)
-    if (!this.replica.leads && this.status.role === 'follower') this.forward.turn(nowMs, this.appended)
+    if (!this.appended) this.forward.turn(nowMs)
     this.appended = false
     this.beganMs = nowMs
     const did = this.replica.turn(nowMs)
@@ -166,19 +166,19 @@ export class Member<T> {
       this.events.add(nowMs, 'snapshot installed', this.status.term, 0, String(installed.index))
     }
     this.regard()
+    this.forward.turn(nowMs, true)
     this.o.transport.flush()
   }
 
   /** When `turn` has something to do if nothing comes in before, milliseconds. */
   due(nowMs: number): number {
-    const led = this.replica.leads || this.status.role !== 'follower'
     const standing = this.status.role === 'leader' ? Number.POSITIVE_INFINITY : this.standsAt()
-    return Math.min(
-      this.replica.due(nowMs),
-      this.outgoing.dueMs,
-      led ? Number.POSITIVE_INFINITY : this.forward.due(nowMs),
-      standing,
-    )
+    return Math.min(this.replica.due(nowMs), this.outgoing.dueMs, this.forward.due(nowMs), standing)
+  }
+
+  /** Changes that come now wait for a word of another member, or until `due`, in any case. */
+  inRound(nowMs: number): boolean {
+    return this.replica.leads ? nowMs < this.leading.roundEndsMs : this.forward.inRound
   }
 
   /** A frame of another member of this group. It and its bytes are valid only during the call. */
@@ -294,7 +294,7 @@ export class Member<T> {
   private standsAt(): number {
     if (this.stall.failing || this.removed || this.replica.installing !== null)
       return Number.POSITIVE_INFINITY
-    return this.candidacy.at(votersOf(this.replica.confState))
+    return this.candidacy.at(() => votersOf(this.replica.confState), this.nowMs)
   }
 
   private stand(): void {

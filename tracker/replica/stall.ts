@@ -13,6 +13,12 @@ import type { ReadyVotes } from './leadership/ready-votes.ts'
 import type { MemberTransport } from './member-options.ts'
 import { heartbeat, heartbeatAnswer, timeoutNow } from './raft-message.ts'
 
+/**
+ * A leader's last appends have so long to arrive before it hands over, milliseconds: TimeoutNow takes another
+ * connection, and an heir that lacks an entry which others have cannot win.
+ */
+const ARRIVAL_MS = 20
+
 export type StallOptions<T> = {
   readonly id: number
   readonly group: number
@@ -64,6 +70,7 @@ export class Stall<T> {
     forward.abandon(Number.POSITIVE_INFINITY)
     feed.tell()
     if (nowMs < this.saidMs + everyMs) return
+    if (status.role === 'leader' && nowMs < this.sinceMs! + ARRIVAL_MS) return
     this.saidMs = nowMs
     this.say(status)
     transport.flush()

@@ -10,6 +10,8 @@ export type Fed<T> = {
 }
 
 export interface Feed<T> {
+  /** Changes are answered when they get into a batch: they wait for no round of the cluster. */
+  readonly relaxed: boolean
   /**
    * When the next batch should leave if changes wait for company for `lingerMs`, milliseconds: at most
    * `nowMs` when it is due. Infinity: nothing waits.

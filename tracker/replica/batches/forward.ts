@@ -8,9 +8,10 @@ import type { Feed } from './feed.ts'
 import type { Linger } from './linger.ts'
 
 /**
- * Batches on their way to another member at once: one is being stored, one gathers. That is the group commit.
+ * Batches on their way to another member at once. The first leaves when it is due; the others only with the
+ * acknowledgement of an append, in the same write. That is the group commit.
  */
-const FORWARDED = 2
+const FORWARDED = 4
 /** Own batches of a leader that are not applied, at most; and what a lost leadership leaves behind. */
 const UNDER_WAY = 64
 /** After the transport did not take a batch, milliseconds. */
@@ -98,14 +99,18 @@ export class Forward<T> {
           if (!this.send(b.number, b.section, nowMs)) return
           this.resent++
         }
-    while (batches.underWay < FORWARDED) {
-      const due = this.o.feed.due(nowMs, this.o.linger.ms)
-      if (due > nowMs && !(along && Number.isFinite(due))) return
-      const made = this.make(nowMs)
-      if (made === null) return
-      this.forwarded++
-      if (!this.send(made.number, made.section, nowMs)) return
-    }
+    if (along ? batches.underWay >= FORWARDED : this.inRound) return
+    // Touches that are not due stay: they would bring the next append about, and so on for ever.
+    if (this.o.feed.due(nowMs, along ? 0 : this.o.linger.ms) > nowMs) return
+    const made = this.make(nowMs)
+    if (made === null) return
+    this.forwarded++
+    this.send(made.number, made.section, nowMs)
+  }
+
+  /** No further batch leaves before the leader is heard. */
+  get inRound(): boolean {
+    return this.batches.underWay >= (this.o.feed.relaxed ? FORWARDED : 1)
   }
 
   /** Was the newest batch not sent to whom it goes now? */
@@ -130,7 +135,7 @@ export class Forward<T> {
     const { batches } = this
     if (this.lags && batches.underWay > 0) return nowMs
     const again = batches.underWay > 0 ? this.sentMs + this.o.againMs : Number.POSITIVE_INFINITY
-    return batches.underWay < FORWARDED ? Math.min(again, this.o.feed.due(nowMs, this.o.linger.ms)) : again
+    return this.inRound ? again : Math.min(again, this.o.feed.due(nowMs, this.o.linger.ms))
   }
 
   /** The leader of `term` says that nothing from `number` on was or will be appended. */

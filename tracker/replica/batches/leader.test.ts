@@ -17,6 +17,7 @@ test('what a member sent before it was removed is not appended after that', () =
   })
   const leading = new Leading({
     ...{ id: 1, incarnation: 1, feed, forward, linger },
+    uncommitted: () => false,
     held: () => false,
     notice: () => {},
     onLeading: () => {},
@@ -37,4 +38,22 @@ test('what a member sent before it was removed is not appended after that', () =
   const entry = appended()
   assert.ok(entry.includes('"member":3') && !/"member":[25]/.test(entry), entry)
   assert.equal(leading.joined, 1)
+})
+
+test('a follower’s batches leave with its acknowledgements, but touches only when they are due', () => {
+  const feed = new Clients(2, 1, new Ledger())
+  let sent = 0
+  const forward = new Forward({
+    ...{ id: 2, incarnation: 1, feed, linger: { ms: 2 }, againMs: 1000, strange: () => {} },
+    send: () => ++sent > 0,
+  })
+  const sentAfter = (nowMs: number, along: boolean): number => {
+    feed.ask(nowMs)
+    forward.turn(nowMs, along)
+    return sent
+  }
+  forward.aim(4, 1)
+  assert.deepEqual([sentAfter(0, false), sentAfter(10, false), sentAfter(11, true)], [1, 1, 2])
+  feed.due = () => 500
+  assert.deepEqual([sentAfter(20, true), sentAfter(500, true)], [2, 3])
 })

@@ -13,13 +13,18 @@ import type { Source } from './source.ts'
 /** Sections of one entry, bytes, unless one alone is longer. */
 const ENTRY_BYTES = 1024 * 1024
 /** Bytes of waiting sections that leave without waiting for company. */
-const ENOUGH_BYTES = 16 * 1024
+const ENOUGH_BYTES = 64 * 1024
+/**
+ * The next entry waits until the last one is committed, so that one append carries both news; where a round
+ * takes longer than this, milliseconds, entries follow each other without.
+ */
+const ROUND_MOST_MS = 50
 /** An idle leader's empty entry, milliseconds: time passes and peers expire. */
 const IDLE_MS = 1000
 /** After a proposal that Raft dropped (too much is uncommitted, or leadership moves), milliseconds. */
 const DROPPED_MS = 2
 /**
- * Bytes of sections that may wait for a proposal; more come again. Each member sends two at most, unless it
+ * Bytes of sections that may wait for a proposal; more come again. Each member sends four at most, unless it
  * led before.
  */
 const MOST_WAITING_BYTES = 16 * 1024 * 1024
@@ -40,6 +45,8 @@ export type LeadingOptions<T> = {
   readonly linger: Pick<Linger, 'ms'>
   /** Nothing may be proposed just now. */
   readonly held: () => boolean
+  /** The log has entries that are not committed. */
+  readonly uncommitted: () => boolean
   readonly notice: (to: number, incarnation: number, wireNumber: number) => void
   readonly onLeading: (leads: boolean, nowMs: number) => void
   readonly term: () => number
@@ -107,9 +114,17 @@ export class Leading<T> implements Omit<Source, 'configured'> {
     this.waitingBytes = 0
   }
 
+  /** Nothing is proposed before then, unless the last entry is committed sooner; milliseconds. */
+  get roundEndsMs(): number {
+    return this.o.uncommitted() && !this.o.feed.relaxed
+      ? this.lastMs + ROUND_MOST_MS
+      : Number.NEGATIVE_INFINITY
+  }
+
   due(nowMs: number): number {
     if (this.holding || this.refusing || this.o.held()) return Number.POSITIVE_INFINITY
-    if (nowMs < this.notBeforeMs) return this.notBeforeMs
+    const notBeforeMs = Math.max(this.notBeforeMs, this.roundEndsMs)
+    if (nowMs < notBeforeMs) return notBeforeMs
     const { feed, linger } = this.o
     if (feed.first() !== null) return this.firstUnderWay ? Number.POSITIVE_INFINITY : nowMs
     if (this.waitingBytes >= ENOUGH_BYTES) return nowMs

@@ -45,8 +45,11 @@ export class Candidacy {
     return true
   }
 
-  /** When it stands (again) if nothing is heard before, milliseconds. */
-  at(voters: readonly number[]): number {
+  /** When it stands (again) if nothing is heard before, or when to ask again; milliseconds. */
+  at(whoVotes: () => readonly number[], nowMs: number): number {
+    // Asked in every turn: while a leader is heard, nobody is ranked.
+    if (nowMs < this.election.earliestMs) return this.election.earliestMs
+    const voters = whoVotes()
     const { id, preference } = this.o
     const rank = rankOf({ id, voters, leader: this.lastLeader, preference })
     return Math.max(this.election.at(rank, voters.length), this.silentUntilMs)

@@ -21,10 +21,15 @@ export const rankOf = (s: Standing): number => {
 }
 
 /**
- * Ticks beyond an election timeout before the first try: others have heard the leader's last word as late as
- * we did, but their ticks lie elsewhere; until their own timeout is over they would not even answer.
+ * Beyond an election timeout before the first try, in ticks and at most in milliseconds: others may have
+ * heard the leader's last word a little later, and until their own timeout is over they do not answer.
  */
-const MARGIN_TICKS = 1.5
+const [MARGIN_TICKS, MARGIN_MOST_MS] = [1.5, 20]
+/**
+ * Ranks try a tick apart, but the first time after a leader's end at most so many milliseconds: whoever
+ * lacks its last entry cannot win, and clients wait. Members far apart may split that vote, not the next.
+ */
+const RANK_MOST_MS = 40
 /** After so many tries the time between them doubles, at most twice: nobody is there to hear. */
 const PATIENT_TRIES = 4
 
@@ -45,7 +50,8 @@ export class Election {
 
   /** There was no leader yet that anybody could believe in: the first try need not wait. */
   never(nowMs: number): void {
-    this.heardMs = nowMs - this.timeoutMs - MARGIN_TICKS * this.times.tickMs
+    this.heardMs = nowMs - this.timeoutMs - this.marginMs
+    this.notBeforeMs = nowMs
   }
 
   /** The next try is, or the last one was, the first since a leader was heard. */
@@ -55,6 +61,15 @@ export class Election {
 
   get timeoutMs(): number {
     return this.times.electionTicks * this.times.tickMs
+  }
+
+  private get marginMs(): number {
+    return Math.min(MARGIN_TICKS * this.times.tickMs, MARGIN_MOST_MS)
+  }
+
+  /** Nobody stands before then, whatever its rank. */
+  get earliestMs(): number {
+    return this.heardMs + this.timeoutMs
   }
 
   /** The leader gave a sign of life, or this member has just voted, or leads. */
@@ -73,10 +88,10 @@ export class Election {
   at(rank: number, voters: number): number {
     if (rank < 0) return Number.POSITIVE_INFINITY
     const { tickMs } = this.times
-    // A tick a rank: 100 ms at the default keepalive of a second.
-    const first = this.heardMs + this.timeoutMs + (MARGIN_TICKS + rank) * tickMs
+    const turnMs = this.tries === 0 ? rank * Math.min(tickMs, RANK_MOST_MS) : (voters + rank) * tickMs
+    const first = this.earliestMs + this.marginMs + turnMs
     const doubled = Math.min(2, Math.floor(this.tries / PATIENT_TRIES))
-    const again = this.tries === 0 ? first : this.lastMs + voters * tickMs * 2 ** doubled
+    const again = this.lastMs + voters * tickMs * 2 ** doubled
     return Math.max(first, again, this.notBeforeMs + rank * tickMs)
   }
 
