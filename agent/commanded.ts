@@ -11,8 +11,8 @@ import { Refusal } from './control/refusal.ts'
 import type { Reach } from './finding/reach.ts'
 import { makeTorrent } from './making/make.ts'
 import type { Places } from './places.ts'
-import { servicesOf, tellClusters } from './publication.ts'
 import type { Room } from './room.ts'
+import { servicesOf, tellPublication } from './services.ts'
 import { AS_IT_IS, type Session } from './session.ts'
 import type { Shared } from './shared.ts'
 import { findSource, readTorrent, withTiers } from './sources.ts'
@@ -174,8 +174,7 @@ export class Commanded implements Controlled {
     // Who is told of it finds it seeded.
     await session.find([infoHash])[0]!.settle()
     const beside = trackers.length > 0 ? [] : this.o.services
-    const services = [...beside.map((origin) => ({ origin, ticket: null })), ...servicesOf(named)]
-    void tellClusters(services, made.metainfo, shared.peers, shared.signer, shared.log)
+    tellPublication(shared, servicesOf(beside, named), made.metainfo)
     return {
       infoHash,
       magnet: linkTo(made.metainfo, found.tiers),

@@ -14,6 +14,7 @@ import type { AgentConfig } from './options.ts'
 import { Places } from './places.ts'
 import { STOPS } from './refusals.ts'
 import { Room } from './room.ts'
+import { servicesOf, tellName } from './services.ts'
 import { AS_IT_IS, Session } from './session.ts'
 import { readTorrent } from './sources.ts'
 import { watchFolder } from './watch-dir.ts'
@@ -66,6 +67,8 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
     const session = new Session({ shared, dataDir, limits: { down: maxDown, up: maxUp } })
     await session.open()
     ends.push(() => session.stop())
+    const services = servicesOf(opening.services ?? [], shared.extraTrackers)
+    if (config.name !== null) ends.push(tellName(shared, services, config.name, () => session.rows()))
 
     if (config.watchDir !== null) {
       const add = (torrent: Uint8Array): Promise<unknown> =>

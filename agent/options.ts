@@ -83,7 +83,8 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'agent',
     type: OPTIONAL_NAME,
     default: null,
-    sentence: 'What it is called beside its address; every peer is told.',
+    sentence:
+      'What it is called beside its address; every peer is told, and trackers by HTTP that --tracker names.',
   },
   dataDir: {
     flag: 'data-dir',

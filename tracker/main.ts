@@ -2,10 +2,12 @@
 // Refuses: deciding anything about data; and half a replica: if one part fails, all end.
 
 import { accessFiles } from './access/lists.ts'
-import { talkersBuffer, talkersOf } from './budget/talkers.ts'
+import { talkersBuffer } from './budget/talkers.ts'
 import { changesOf } from './control/changes.ts'
 import type { Asked } from './control/cluster.ts'
 import { elsewhere } from './control/members.ts'
+import { topOf } from './control/top.ts'
+import { NamedPeers } from './http/named.ts'
 import { startNotices } from './notices/start.ts'
 import { type Ground, openGround, type RunOptions } from './opening/ground.ts'
 import { openHttp } from './opening/http.ts'
@@ -82,7 +84,7 @@ export async function run(options: RunOptions, again: Ground | null = null): Pro
     const { replica, httpPort } = await openMember(opening)
     stops.push((purge) => replica.stop({ purge }))
     const store = new Store(replica.store)
-    const talkers = talkersBuffer()
+    const [talkers, named] = [talkersBuffer(), new NamedPeers()]
     const shared = { talkers, store: replica.store, buffers: replica.store, control: buffer, hosts, version }
 
     // UDP workers answer from the table, and park what changes it.
@@ -110,14 +112,14 @@ export async function run(options: RunOptions, again: Ground | null = null): Pro
 
     // HTTP and WebSockets share the main thread: the same answers, and pages for people and probes.
     const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
-    const http = await openHttp({ ...config, ...shared, ...report.pages, ...limits }, door, replica)
+    const http = await openHttp({ ...config, ...shared, ...report.pages, ...limits, named }, door, replica)
     report.countHttp(http, udp.ports.udp)
     const notices = startNotices({ ...config, keys: networkKey.watched, store, control, log })
     stops.push(notices.stop, () => http.stop())
 
     // All of the control API.
     const changes = changesOf(store, replica.propose, () => elsewhere(replica))
-    const top = () => talkersOf([...udp.talkers, talkers], monotonicMs())
+    const top = () => topOf([...udp.talkers, talkers], named, monotonicMs())
     const { snapshot, save } = replica
     const told = { status: report.status, ...report.pages, live: report.live, top, notices }
     door.open({ ...told, changes, members: replica, replica, snapshot, save })

@@ -82,7 +82,7 @@ async function world(t: TestContext) {
     status: async () => ({ members: [{ id: 7, name: 'r1', self: false }] }) as never,
   }
   const save = async () => ({ totalBytes: 6, pieces: piecesOf('abc', 'def') })
-  const top = () => ({ networks: [], torrents: [] })
+  const top = () => ({ networks: [], torrents: [], named: [] })
   const born = { top, notices: null as never, members, changes, snapshot: async () => 42, save }
   const routes = clusterRoutes({
     status: async () => ({ name: 'r0', state: State.SERVING, raft: { term: 3n } }),

@@ -47,7 +47,7 @@ export async function world(t: TestContext, { level = 4, status = {}, leads = tr
   tokens.setRoot([ROOT])
   tokens.setKept(changes.credentials.token)
   const talker = { kind: 4, bytes: Uint8Array.of(192, 0, 2, 0), perSecond: 80, share: 0.5, fate: HELD }
-  const top = () => ({ networks: [talker], torrents: [] })
+  const top = () => ({ networks: [talker], torrents: [], named: [] })
   const born = {
     top,
     notices: null as never,

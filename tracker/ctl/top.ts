@@ -16,6 +16,7 @@ export const TOP_CALLS: readonly Call[] = [
 ]
 
 const AGAIN_MS = 1000
+const NAMED_SHOWN = 20
 
 const FATES: Readonly<Record<Fate, string>> = {
   [Fate.UNSPECIFIED]: '',
@@ -34,7 +35,7 @@ async function top({ client, json, options, print }: Asked): Promise<undefined> 
   }
 }
 
-export function topTable({ networks, torrents }: TopResponse): string {
+export function topTable({ networks, torrents, named }: TopResponse): string {
   const rows = (talkers: readonly Talker[], width: number): string[] =>
     talkers.map(({ name, perSecond, share, fate }) => {
       const rate = perSecond < 10 ? perSecond.toFixed(1) : Math.round(perSecond).toLocaleString('en')
@@ -47,5 +48,12 @@ export function topTable({ networks, torrents }: TopResponse): string {
     '',
     `${'torrent'.padEnd(40)}announces/s   share`,
     ...(torrents.length === 0 ? none : rows(torrents, 41)),
+    ...(named.length === 0 ? [] : ['', `${'peer'.padEnd(40)}seconds ago  calls itself`]),
+    ...named
+      .slice(0, NAMED_SHOWN)
+      .map(
+        ({ address, ageSeconds, name }) => `${address.padEnd(40)}${String(ageSeconds).padStart(11)}  ${name}`,
+      ),
+    ...(named.length > NAMED_SHOWN ? [`and ${named.length - NAMED_SHOWN} more, which --json shows`] : []),
   ].join('\n')
 }

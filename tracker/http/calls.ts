@@ -14,6 +14,7 @@ import { monotonicMs } from '../threads/state.ts'
 import { type Asker, addressText } from './address.ts'
 import type { HttpCounts } from './counters.ts'
 import { type AnnounceSaid, type Credential, MessageForm } from './message.ts'
+import type { NamedPeers } from './named.ts'
 import type { Publisher } from './publisher.ts'
 import { mayRead, mustRead, type Right } from './rights.ts'
 import {
@@ -45,6 +46,8 @@ export type CallsOptions = {
   readonly tracker: HttpTracker
   readonly publisher: Publisher
   readonly counts: HttpCounts
+  /** Where the names of those who were answered are noted. Absent: nowhere. */
+  readonly named?: NamedPeers
   /** Answers calls of `LISTS`, whose token was looked at. Never rejects. */
   readonly list: (request: CallRequest) => Promise<CallAnswer>
   /** Answers calls of the control API, and looks at their token itself. Never rejects. */
@@ -66,9 +69,12 @@ export class Calls {
     const announce = async (said: AnnounceSaid, ticket: string, context: HandlerContext) =>
       (await this.ask(ANNOUNCE, new MessageForm(said, [], shownBy(ticket, context)), context)).announce()
     this.service = new Service((router) => {
-      router.rpc(Tracker.method.announce, (request, context) =>
-        announce(announceOf(request), request.ticket, context),
-      )
+      router.rpc(Tracker.method.announce, async (request, context) => {
+        const answer = await announce(announceOf(request), request.ticket, context)
+        if (request.peerName !== '')
+          options.named?.note(request.peerName, answer.externalAddress!, monotonicMs())
+        return answer
+      })
       router.rpc(Tracker.method.scrape, async ({ infoHashes, ticket }, context) => {
         const shown = shownBy(ticket, context)
         const form = new MessageForm(null, infoHashes as Uint8Array<ArrayBuffer>[], shown)

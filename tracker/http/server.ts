@@ -52,7 +52,7 @@ const WAITING_MS = 10_000
 const FAREWELL_MS = 1000
 
 export type HttpOptions = PageSources &
-  Pick<CallsOptions, 'list' | 'cluster' | 'rightOf'> & {
+  Pick<CallsOptions, 'list' | 'cluster' | 'rightOf' | 'named'> & {
     /** Addresses to listen on. */
     readonly hosts: readonly string[]
     /** TCP port; 0: any free one, the same on all hosts. */

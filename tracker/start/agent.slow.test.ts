@@ -55,12 +55,12 @@ for (const late of [false, true])
         ...(late ? [] : ['--tickets=required']),
         ...['--agent-listen-port=0', `--agent-download-dir=${files}`],
       ],
-      { env: bareEnvironment({ SKEP_AGENT: 'on' }) },
+      { env: bareEnvironment({ SKEP_AGENT: 'on', SKEP_AGENT_NAME: 'attic' }) },
     )
     await said(/The peer agent runs, too/)
     const agent = `--data-dir=${join(dataDir, 'agent')}`
+    const control = /Control API .* port (\d+)/.exec(text())![1]
     if (late) {
-      const control = /Control API .* port (\d+)/.exec(text())![1]
       const set = skep(t, [
         'ctl',
         'settings',
@@ -75,6 +75,11 @@ for (const late of [false, true])
     assert.equal((await published.ended).code, 0, published.text())
     const http = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
     for (let peers = 0; peers === 0; ) peers = JSON.parse((await get(http, '/stats')).text).peers
+    for (let top = ''; !/127\.0\.0\.1 +\d+ {2}attic/.test(top); ) {
+      const asked = skep(t, ['ctl', 'top', '--once', `--data-dir=${dataDir}`, `--control-port=${control}`])
+      assert.equal((await asked.ended).code, 0, asked.text())
+      top = asked.text()
+    }
     child.kill('SIGTERM')
     assert.equal((await ended).code, 0)
   })

@@ -55,8 +55,8 @@ test('peers that are copied without a look are those that a look at each would c
   const sizes = [1, 2, 3, 7, 31, 96, 97, 150, 600]
   const { store } = tableOf(sizes)
   const [quick, slow] = [new Announcer(store, 5), new Announcer(store, 5)]
+  // The last one is a stranger.
   for (const size of sizes)
-    // The last one is a stranger.
     for (const want of [1, 2, 30, 200])
       for (let peer = 0; peer <= size; peer++) {
         const count = Math.min(want, peer < size ? size - 1 : size)

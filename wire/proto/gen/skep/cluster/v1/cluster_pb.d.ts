@@ -1135,6 +1135,13 @@ export declare type TopResponse = Message<"skep.cluster.v1.TopResponse"> & {
    * @generated from field: repeated skep.cluster.v1.Talker torrents = 2;
    */
   torrents: Talker[];
+
+  /**
+   * Who has told this replica a name within half an hour, newest first; 256 at most.
+   *
+   * @generated from field: repeated skep.cluster.v1.NamedPeer named = 3;
+   */
+  named: NamedPeer[];
 };
 
 /**
@@ -1142,6 +1149,34 @@ export declare type TopResponse = Message<"skep.cluster.v1.TopResponse"> & {
  * Use `create(TopResponseSchema)` to create a new message.
  */
 export declare const TopResponseSchema: GenMessage<TopResponse>;
+
+/**
+ * @generated from message skep.cluster.v1.NamedPeer
+ */
+export declare type NamedPeer = Message<"skep.cluster.v1.NamedPeer"> & {
+  /**
+   * As the peer says: anybody may take any name.
+   *
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * @generated from field: string address = 2;
+   */
+  address: string;
+
+  /**
+   * @generated from field: uint32 age_seconds = 3;
+   */
+  ageSeconds: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.NamedPeer.
+ * Use `create(NamedPeerSchema)` to create a new message.
+ */
+export declare const NamedPeerSchema: GenMessage<NamedPeer>;
 
 /**
  * @generated from message skep.cluster.v1.Talker

@@ -76,6 +76,13 @@ export declare type AnnounceRequest = Message<"skep.tracker.v1.AnnounceRequest">
    * @generated from field: string ticket = 10;
    */
   ticket: string;
+
+  /**
+   * What the caller is called beside its address. The replica that is asked shows it to admins, nobody else.
+   *
+   * @generated from field: string peer_name = 11;
+   */
+  peerName: string;
 };
 
 /**

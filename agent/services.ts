@@ -1,0 +1,92 @@
+// What a cluster is told by its typed service (docs/services.md), so that it shows more than hashes and
+// addresses: name and size of what was published here, and the agent's own name. Refuses: to insist: other
+// trackers have no such service, and a cluster may let nobody in.
+
+import { ticketOf } from '@skep/wire/announce-url.ts'
+import type { TorrentRow } from '@skep/wire/control.ts'
+import { type Metainfo, swarmHashes } from '@skep/wire/metainfo.ts'
+import { publishedName } from '@skep/wire/published-name.ts'
+import type { Ways } from './shared.ts'
+
+const CALLS = '/skep.tracker.v1.Tracker/'
+const PATIENCE_MS = 10_000
+/** Between two looks for a torrent to tell the name with, milliseconds: doubled from one to the other. */
+const [LOOK_FIRST_MS, LOOK_MOST_MS] = [500, 60_000]
+/** A replica forgets a name after three times as long. */
+const NAME_AGAIN_MS = 10 * 60_000
+
+type Caller = Pick<Ways, 'peers' | 'signer' | 'log'>
+
+/** `origin`: as `http://127.0.0.1:8168`; `ticket`: for it, or null. */
+export type Service = { readonly origin: string; readonly ticket: string | null }
+
+/** Each once: `origins`, and those of trackers by HTTP among the announce URLs that the user named. */
+export function servicesOf(origins: readonly string[], urls: readonly string[]): Service[] {
+  const tickets = new Map<string, string | null>(origins.map((origin) => [origin, null]))
+  for (const url of urls)
+    if (/^https?:/i.test(url) && URL.canParse(url)) tickets.set(new URL(url).origin, ticketOf(url))
+  return [...tickets].map(([origin, ticket]) => ({ origin, ticket }))
+}
+
+export function tellPublication(caller: Caller, services: readonly Service[], metainfo: Metainfo): void {
+  const { sizeBytes, pieceLengthBytes, filesCount } = metainfo
+  const said = {
+    ...{ name: publishedName(metainfo.name), sizeBytes: String(sizeBytes), pieceLengthBytes, filesCount },
+    ...{ private: metainfo.private, port: caller.peers.port },
+  }
+  for (const service of services)
+    for (const infoHash of swarmHashes(metainfo))
+      void call(caller, service, 'Publish', { ...said, infoHash: infoHash.toBase64() })
+}
+
+/**
+ * Now and then, until what is returned is called: an Announce that only asks (port 0), of a torrent that
+ * these trackers hear of anyway. Who has no such call is not asked again.
+ */
+export function tellName(
+  caller: Caller,
+  services: readonly Service[],
+  peerName: string,
+  torrents: () => Iterable<TorrentRow>,
+): () => void {
+  const asked = new Set(services)
+  const look = (waitedMs: number): void => {
+    if (asked.size === 0) return
+    const torrent = Iterator.from(torrents()).find(isAnnounced)
+    const waitMs = torrent === undefined ? Math.min(2 * waitedMs, LOOK_MOST_MS) : NAME_AGAIN_MS
+    timer = setTimeout(look, waitMs, waitMs)
+    if (torrent === undefined) return
+    const said = { peerName, infoHash: torrent.infoHash.slice(0, 40), numwant: 0 }
+    for (const service of asked)
+      void call(caller, service, 'Announce', said).then((status) => status === 404 && asked.delete(service))
+  }
+  let timer = setTimeout(look, LOOK_FIRST_MS, LOOK_FIRST_MS)
+  return () => clearTimeout(timer)
+}
+
+const isAnnounced = (row: TorrentRow): boolean =>
+  !row.private && (row.state === 'downloading' || row.state === 'seeding')
+
+/** Resolves to the status of the answer, or to why none came. */
+async function call(
+  { peers, signer, log }: Caller,
+  { origin, ticket }: Service,
+  method: string,
+  said: object,
+): Promise<number | string> {
+  const shown = ticket === null ? {} : { ticket }
+  const body = Buffer.from(JSON.stringify({ ...said, ...shown, peerId: peers.peerId.toBase64() }))
+  const signed = ticket === null ? signer?.headers(CALLS + method, body) : {}
+  const answer = await fetch(origin + CALLS + method, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', ...signed },
+    body,
+    // Nobody but whom the user named.
+    redirect: 'error',
+    signal: AbortSignal.timeout(PATIENCE_MS),
+  }).catch((error: Error) => error)
+  const outcome = answer instanceof Error ? answer.message : answer.status
+  if (!(answer instanceof Error)) await answer.body?.cancel().catch(() => {})
+  log.debug({ service: origin, method, outcome }, 'called the typed service')
+  return outcome
+}

@@ -1,0 +1,14 @@
+// Names are strangers' text: they steer no terminal, fill no memory, and do not stay.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { NamedPeers } from './named.ts'
+
+test('names are plain, told once each, few, and forgotten', () => {
+  const named = new NamedPeers()
+  for (const atMs of [0, 1000]) named.note('attic\n\u001bpi', '192.0.2.1', atMs)
+  assert.deepEqual(named.list(3000), [{ name: 'attic pi', address: '192.0.2.1', ageSeconds: 2 }])
+  for (let n = 0; n < 1000; n++) named.note(`peer-${n}`, '192.0.2.2', 3000)
+  assert.deepEqual([named.list(3000).length, named.list(3000)[0]!.name], [256, 'peer-999'])
+  assert.deepEqual(named.list(3_600_000), [])
+})
