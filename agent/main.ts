@@ -4,6 +4,7 @@
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
 import { CertificateError } from '@skep/cli/certificates.ts'
 import { newCommand, UsageError } from '@skep/cli/command.ts'
 import { INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
@@ -36,6 +37,8 @@ export async function runAgent(args: string[]): Promise<number> {
   }
   const config = { ...said, trackers: [...said.trackers, ...trackersBeside(process.env)] }
   process.title = 'skep agent'
+  // After a busy moment V8 would keep 60 MB of garbage while it rests; blocks are not in its heap.
+  setFlagsFromString('--semi-space-growth-factor=1 --heap-growing-percent=20')
   // Downloads are for whoever the user lets read them; what is the agent's own is private by its modes.
   process.umask(usersUmask)
   const log = openLogger({ level: config.logLevel, format: config.logFormat, name: config.name ?? 'agent' })

@@ -48,8 +48,10 @@ class Failed extends Error {}
 
 /** Never rejects. Any status is an answer; it is the caller's to judge. */
 export async function fetchWithin(url: string, limits: FetchLimits): Promise<Fetched> {
-  const late = AbortSignal.timeout(limits.timeoutMs)
-  const signal = limits.signal === undefined ? late : AbortSignal.any([late, limits.signal])
+  // `AbortSignal.timeout` would stay, and wake the process, long after each answer.
+  const late = new AbortController()
+  const timer = setTimeout(() => late.abort(), limits.timeoutMs).unref()
+  const signal = limits.signal === undefined ? late.signal : AbortSignal.any([late.signal, limits.signal])
   try {
     const { answer, address } = await open(url, { ...limits, signal })
     const { statusCode = 0, headers } = answer
@@ -59,8 +61,10 @@ export async function fetchWithin(url: string, limits: FetchLimits): Promise<Fet
       retryAfterSeconds: retryAfter(answer),
     }
   } catch (error) {
-    if (late.aborted) return { ok: false, reason: `no answer within ${limits.timeoutMs / 1000} s` }
+    if (late.signal.aborted) return { ok: false, reason: `no answer within ${limits.timeoutMs / 1000} s` }
     return { ok: false, reason: reasonOf(error as Error) }
+  } finally {
+    clearTimeout(timer)
   }
 }
 

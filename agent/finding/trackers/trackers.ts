@@ -279,7 +279,9 @@ class Torrent implements TorrentTrackers {
     // Those that left at once have been here meanwhile.
     clearTimeout(this.timer)
     const nextMs = Math.min(...this.lists.map((tiers) => tiers.nextMs(nowMs, facts)))
-    this.timer = setTimeout(() => this.turn(), Math.max(1, Math.min(SLEEP_MOST_MS, nextMs - nowMs)))
+    // Those that only look do so together: a thousand torrents wake the process once a second at most.
+    const lookMs = SLEEP_MOST_MS - (nowMs % 1000)
+    this.timer = setTimeout(() => this.turn(), Math.max(1, Math.min(lookMs, nextMs - nowMs)))
   }
 
   private async ask(tiers: Tiers, ask: Ask): Promise<void> {
