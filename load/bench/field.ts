@@ -87,6 +87,8 @@ function expectedPeers(model: Model, numwant: number): number {
 export type FieldOptions = Omit<StartOptions, 'model' | 'echoPeers'> & {
   readonly folder: string
   readonly say: (line: string) => void
+  /** Before memory is read, once a server is at rest. */
+  readonly settleMs?: number
 }
 
 /** Starts the contenders one after the other, loads and checks each. */
@@ -117,7 +119,7 @@ export async function openField(
       echoPeers: Math.round(expected),
     })
     const generator = await openGenerator(running.port, model, lists)
-    const entrant = await enter(running, generator, expected, numwant, options.say)
+    const entrant = await enter(running, generator, expected, numwant, options)
     entrants.push(entrant)
     if (entrant.failed !== undefined) await running.server.stop()
     options.say(`${running.name}: ${entrant.failed ?? 'ready'}`)
@@ -137,7 +139,7 @@ async function enter(
   generator: Generator,
   expected: number,
   numwant: number,
-  say: (line: string) => void,
+  { say, settleMs = 0 }: FieldOptions,
 ): Promise<Entrant> {
   const { server, name } = running
   const none = { running, generator, bytesPerPeer: Number.NaN, insertUs: Number.NaN, peersPerAnnounce: 0 }
@@ -151,7 +153,7 @@ async function enter(
     return { ...none, failed: undefined }
   }
   // What it holds before the first peer is not the peers'.
-  await atRest(server.pid)
+  await atRest(server.pid, settleMs)
   const peers = generator.model.shape.peers
   const before = residentBytes([server.pid])
   const began = performance.now()
@@ -159,7 +161,7 @@ async function enter(
   const left = await preload(name, generator, work, say)
   const cpu = cpuMicroseconds([server.pid]) - cpuBefore
   say(`${name}: loaded ${peers} peers in ${((performance.now() - began) / 1000).toFixed(1)} s`)
-  await atRest(server.pid)
+  await atRest(server.pid, settleMs)
   const bytesPerPeer = (residentBytes([server.pid]) - before) / peers
   const loaded = { ...none, bytesPerPeer, insertUs: cpu / peers }
   if (left > 0) return { ...loaded, failed: `never acknowledged ${left} peers` }
@@ -175,12 +177,13 @@ async function enter(
  * Until a process has nearly nothing to do any more: compilation, snapshots and their copies are not what it
  * holds.
  */
-async function atRest(pid: number): Promise<void> {
+async function atRest(pid: number, settleMs: number): Promise<void> {
   for (let looks = 0, idle = 0; looks < REST_MOST_LOOKS && idle < REST_LOOKS; looks++) {
     const before = cpuMicroseconds([pid])
     await sleep(REST_LOOK_MS)
     idle = cpuMicroseconds([pid]) - before < REST_LOOK_MS * 1000 * REST_SHARE ? idle + 1 : 0
   }
+  await sleep(settleMs)
 }
 
 /** Returns how many peers were never acknowledged. */

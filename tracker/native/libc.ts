@@ -40,6 +40,16 @@ export const prlimit = libc.func('int prlimit(int, int, uintptr_t, uintptr_t)')
 const munmap = libc.func('int munmap(uintptr_t, size_t)')
 const mmap = libc.func('uintptr_t mmap(uintptr_t, size_t, int, int, int, int64_t)')
 export const syscall4 = libc.func('syscall', 'int64_t', ['int64_t', 'int64_t', 'uintptr_t', 'int64_t'])
+/** Null: this is not the GNU C library. */
+export const mallocTrim = optional('int malloc_trim(size_t)')
+
+function optional(declaration: string): ReturnType<typeof libc.func> | null {
+  try {
+    return libc.func(declaration)
+  } catch {
+    return null
+  }
+}
 
 /** The last call's error, as errno(3) has it. */
 export const errno = (): number => koffi.errno()

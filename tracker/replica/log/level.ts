@@ -9,10 +9,12 @@ import { fileDisk } from './files.ts'
 import { LogDamaged, saysFull } from './log.ts'
 
 /**
- * Bytes of log kept in memory before LevelDB sorts them into a table: most entries are compacted away before
- * that.
+ * Bytes of log kept in memory before LevelDB sorts them into a table. Every table begins with the meta
+ * record, so after four of them LevelDB writes its whole first level again: each byte of the log is written
+ * 3.2 times with these sizes, 4.3 times with 2 MiB for both.
  */
-const WRITE_BUFFER_BYTES = 2 * 1024 * 1024
+const WRITE_BUFFER_BYTES = 4 * 1024 * 1024
+const TABLE_BYTES = 1024 * 1024
 
 export const levelDisk = (dir: string): ReturnType<typeof fileDisk> =>
   fileDisk(dir, 'classic-level', openLevel)
@@ -24,6 +26,7 @@ export const openLevel: OpenKeyValue = async (dir, locked) => {
     valueEncoding: 'view',
     compression: false,
     writeBufferSize: WRITE_BUFFER_BYTES,
+    maxFileSize: TABLE_BYTES,
   })
   try {
     await db.open()
