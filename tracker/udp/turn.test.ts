@@ -12,7 +12,9 @@ import {
   encodeRequest,
 } from '@skep/wire/udp-tracker.ts'
 import { ID_KEY_WORDS, WINDOW_MS } from '../swarm/connection-id.ts'
+import { levelEntry, settingsEntry } from '../swarm/entry.ts'
 import { C_ID_KEYS, T_SEQUENCE } from '../swarm/layout.ts'
+import { LEVEL } from '../swarm/level.ts'
 import { Store } from '../swarm/store.ts'
 import { OutcomeRing } from '../threads/outcome.ts'
 import { producerBuffers } from '../threads/producer.ts'
@@ -192,6 +194,18 @@ test('a connect is answered without a leader, an announce and a scrape wait for 
   replica.step()
   turn.run()
   assert.deepEqual(told(answers()).sort(), ['announce 2', 'scrape 4', 'scrape 6'])
+})
+
+test('who waited for a replica to catch up is judged by the settings that it has caught up with', () => {
+  const { replica, control, turn, answers, ask } = worker()
+  const id = idOf(ask(connect(1)))
+  control.setLeaseUntil(0)
+  assert.deepEqual(ask(join(id, 2)), [])
+  replica.propose(levelEntry(LEVEL, [1, 2, 3, 4]))
+  replica.propose(settingsEntry({ tickets: 'required' }))
+  control.setLeaseUntil(Infinity)
+  turn.run()
+  assert.deepEqual(told(answers()), ['error 2'])
 })
 
 test('a connect whose lease ends before its answer leaves is answered, once', () => {

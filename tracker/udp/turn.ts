@@ -107,6 +107,8 @@ export class Turn {
   private readonly places: readonly Place[]
   private nowMs = 0
   private housekeepingMs = -Infinity
+  /** A lease held in the last turn. */
+  private served = false
   private publishedTail: number
   /** How long the driver may sleep when `run` has returned false, milliseconds. */
   sleepMs = LONGEST_SLEEP_MS
@@ -130,7 +132,9 @@ export class Turn {
     this.nowMs = now
     const state = control.state
     const serving = control.mayAnswer(now)
-    if (now - this.housekeepingMs >= HOUSEKEEPING_MS) this.housekeep(now)
+    // Without a lease the table may have been behind for any time, and with it the settings that were read.
+    if (now - this.housekeepingMs >= HOUSEKEEPING_MS || (serving && !this.served)) this.housekeep(now)
+    this.served = serving
     packets.begin(now, control.intervalSeconds, control.idGraceWindows, control.diskFull)
     let busy = false
     this.received = 0
