@@ -79,6 +79,7 @@ async function sizeOf(
   say(`== ${short(peers)} peers in ${short(torrents)} torrents`)
   const field = await openField([ours], shapeOf(torrents, peers), NUMWANT, {
     ...{ folder, cores: pinned === true ? '0' : undefined, workers: 1, peerDetails: false, say },
+    weighed: true,
     memory: `${Math.max(1, Math.ceil((peers * 2 * BYTES_A_PEER) / 2 ** 30))}GiB`,
   })
   try {

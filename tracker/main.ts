@@ -109,8 +109,6 @@ export async function run(options: RunOptions, again: Ground | null = null): Pro
       listFaults: lists.faults,
     })
     stops.push(report.stop)
-    const native = await import('./native/give-back.ts').catch(() => null)
-    if (native !== null) stops.push(native.giveBackMemory())
 
     // HTTP and WebSockets share the main thread: the same answers, and pages for people and probes.
     const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }

@@ -37,6 +37,8 @@ const REST_LOOK_MS = 500
 const REST_LOOKS = 3
 const REST_SHARE = 0.05
 const REST_MOST_LOOKS = 60
+/** Ours gives freed memory back every ten seconds, the empty server's, too. */
+const GIVEN_BACK_MS = 11_000
 export const READY_MS = 30_000
 const ANSWER_BYTES = 2048
 /** Checks before a contender counts. */
@@ -87,8 +89,8 @@ function expectedPeers(model: Model, numwant: number): number {
 export type FieldOptions = Omit<StartOptions, 'model' | 'echoPeers'> & {
   readonly folder: string
   readonly say: (line: string) => void
-  /** Before memory is read, once a server is at rest. */
-  readonly settleMs?: number
+  /** Ours' memory counts: it is read when what was freed has been given back. */
+  readonly weighed?: boolean
 }
 
 /** Starts the contenders one after the other, loads and checks each. */
@@ -139,8 +141,9 @@ async function enter(
   generator: Generator,
   expected: number,
   numwant: number,
-  { say, settleMs = 0 }: FieldOptions,
+  { say, weighed }: FieldOptions,
 ): Promise<Entrant> {
+  const settleMs = weighed === true ? GIVEN_BACK_MS : 0
   const { server, name } = running
   const none = { running, generator, bytesPerPeer: Number.NaN, insertUs: Number.NaN, peersPerAnnounce: 0 }
   const gone = server.ended.then((why) => ({ why }))

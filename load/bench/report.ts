@@ -18,7 +18,6 @@ const HEAD = [
   'peers',
   'p99 ms',
   'insert us',
-  'bytes/peer',
 ]
 
 function standingCells(standing: Standing): string[] {
@@ -36,7 +35,6 @@ function standingCells(standing: Standing): string[] {
     fixed(standing.peersPerAnnounce, 1),
     fixed(standing.p99Ms, 2),
     fixed(standing.insertUs, 2),
-    fixed(standing.bytesPerPeer, 0),
   ]
 }
 

@@ -67,8 +67,6 @@ const RATE_BURST = 8
 const RATE_WINDOW = 512
 const WARM_MS = 100
 const LATENCY_MS = 3000
-/** Ours gives freed memory back every ten seconds: the empty server's, too. */
-const SETTLE_MS = 11_000
 
 export const shapeOf = (torrents: number, peers: number): Shape => ({
   torrents,
@@ -211,7 +209,7 @@ export async function memoryRow(
   const name = `${OURS}, ${peers / 1e6}M peers in ${torrents / 1000}k torrents, details ${details ? 'on' : 'off'}`
   settings.say(`== memory: ${name}`)
   const memory = peers > 2_000_000 ? '4GiB' : '1GiB'
-  const options = { ...start(settings, { details, memory }), settleMs: SETTLE_MS }
+  const options = { ...start(settings, { details, memory }), weighed: true }
   const field = await openField([ours], shapeOf(torrents, peers), 0, options)
   await field.stop()
   return { name, peers, bytesPerPeer: field.entrants[0]!.bytesPerPeer }

@@ -56,6 +56,9 @@ export async function openGround(options: RunOptions): Promise<Ground> {
       ready: door.ready(),
     }))
     stops.push(health.close)
+
+    const native = await import('../native/give-back.ts').catch(() => null)
+    if (native !== null) stops.push(native.giveBackMemory())
     return { networkKey, tls, door, health, close }
   } catch (error) {
     await close()
