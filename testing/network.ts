@@ -55,6 +55,8 @@ export class Network<T> {
   private readonly random: Random
   private readonly events: NetworkEvents<T>
   private readonly links = new Map<number, Map<number, Link>>()
+  /** By then all that was sent has arrived: what waits in a clogged link stays there through `heal`. */
+  arrivedMs = 0
 
   constructor(clock: VirtualClock, random: Random, events: NetworkEvents<T>) {
     this.clock = clock
@@ -155,6 +157,7 @@ export class Network<T> {
     if (lane !== null) lane.lastMs = at = Math.max(at, lane.lastMs)
     const connection = lane?.connection
     link.waiting++
+    this.arrivedMs = Math.max(this.arrivedMs, at)
     clock.after(at - clock.now(), () => {
       link.waiting--
       const whole = lane?.connection === connection

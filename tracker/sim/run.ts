@@ -140,7 +140,8 @@ export const heal = async (cluster: Cluster): Promise<number> => {
   cluster.heal()
   const from = clock.now()
   const before = clients.map((c) => c.answered)
-  const late = (): boolean => clock.next() > from + PROGRESS_MS
+  const clearMs = Math.max(from, cluster.connections.network.arrivedMs)
+  const late = (): boolean => clock.next() > clearMs + PROGRESS_MS
   await until(cluster, () => late() || clients.every((c, i) => c.answered > before[i]!))
   clients.forEach((c, i) => {
     if (c.answered === before[i]! && checkers.violation === null)

@@ -3,6 +3,7 @@
 // (swarm/accounting.ts); here they are maps.
 
 import type { Random } from '@skep/testing/random.ts'
+import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
 import { ticketText } from '../credentials/ticket.ts'
 import type { Member } from '../replica/member.ts'
 import { addEntry } from '../swarm/credential-entry.ts'
@@ -77,10 +78,10 @@ export class Purse {
     this.peerId = peerId
   }
 
-  /** For the next announce. */
-  say(starts: boolean, nowMs: number): { downloaded: bigint; uploaded: bigint } {
+  /** For the next announce. Who has said `stopped` moves no bytes any more, whether that was heard or not. */
+  say(event: number, nowMs: number): { downloaded: bigint; uploaded: bigint } {
     const { random, said } = this
-    if (starts) {
+    if (event === EVENT_STARTED) {
       const ticket = this.tickets.at(nowMs)
       this.begun = false
       this.said = { down: 0, up: 0 }
@@ -91,6 +92,7 @@ export class Purse {
       said.down += random.below(1000)
       said.up += random.below(1000)
     }
+    if (event === EVENT_STOPPED) this.begun = false
     return { downloaded: BigInt(this.said.down), uploaded: BigInt(this.said.up) }
   }
 

@@ -204,7 +204,7 @@ export class Client implements Speaker {
             connectionId: 0n,
             transactionId,
             infoHash: this.infoHash,
-            ...this.purse.say(wish.event === EVENT_STARTED, this.world.clock.now()),
+            ...this.purse.say(wish.event, this.world.clock.now()),
             peerId: this.purse.peerId,
             left: wish.left,
             event: wish.event,

@@ -62,7 +62,7 @@ export const checkLog = async (
   const meta = decodeMeta(metaBytes)
   if (meta === null) throw damaged('the meta record is altered', 'meta record')
   if (fresh) throw damaged('records lie in a directory without a format file')
-  if (mark === null && meta.batch > 1) throw damaged('the mark is missing', 'file mark')
+  if (mark === null && !holdsNothing(meta)) throw damaged('the mark is missing', 'file mark')
   if (mark !== null) agree(meta, mark, damaged)
   if (meta.last.index < meta.hardState.commit)
     throw damaged(
@@ -81,6 +81,10 @@ export const checkLog = async (
   const lives = told === undefined ? null : Uint8Array.from(told)
   return { meta, mark, snapshot, identity, lives, sizes }
 }
+
+/** Each start writes a batch and then the mark, and nothing else until that is on disk. */
+const holdsNothing = ({ hardState, last, incarnation, snapshotIndex, identityCrc }: Meta): boolean =>
+  [hardState.term, last.index, incarnation, snapshotIndex, identityCrc].every((word) => word === 0)
 
 type Damaged = (what: string, place?: string) => LogDamaged
 

@@ -165,3 +165,17 @@ test('a loose log knows an unclean stop of the machine', async () => {
   log = await openLog(disk, loose)
   assert.equal(log.unclean, true)
 })
+
+test('first starts that all end before the mark is on disk leave a log that opens', async () => {
+  let disk = memoryDisk()
+  for (let life = 0; life < 3; life++) {
+    const syncing = Promise.withResolvers<void>()
+    disk.syncMark = () => new Promise(() => syncing.resolve())
+    await Promise.race([openLog(disk, OPTIONS), syncing.promise])
+    disk = disk.crash({ newestMark: false })
+  }
+  await (await openLog(disk, OPTIONS)).append({ hardState: state, entries: [], sync: true })
+  disk = disk.crash()
+  disk.readMark = () => null
+  await assert.rejects(openLog(disk, OPTIONS), /the mark is missing/)
+})
