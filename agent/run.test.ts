@@ -9,6 +9,7 @@ import { type TestContext, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { encode } from '@skep/wire/bencode.ts'
 import { type Contents, readContents } from '@skep/wire/contents.ts'
+import { EXTENDED, encodePex } from '@skep/wire/extensions.ts'
 import { Disk } from './disk/disk.ts'
 import type { PeerConnection } from './net/peer-connection.ts'
 import { openPeers, type Peers, type PeersOptions } from './peers.ts'
@@ -128,4 +129,22 @@ test('who has sent a piece hears that it is here, though there is nothing more t
   const heard = (): number => [...from.torrent.peers.values()][0]?.pieces ?? 0
   while (heard() === 0) await setImmediate()
   assert.ok(to.has(0))
+})
+
+test('a peer on the Internet cannot name this machine or its networks as peers', async (t) => {
+  const contents = contentsOf(randomBytes(100))
+  const peers = await agent(t)
+  const on = { complete() {} }
+  const run = await peers.open({ infoHashes: [contents.infoHashV1!], contents, folder: await folder(t), on })
+  const heard = t.mock.method(run, 'hear', () => {})
+  const named = ['127.0.0.1', '169.254.0.9', '192.168.5.9', '::1', '30.0.0.2']
+  const added = named.map((address) => ({ address, port: 6881, seeder: false }))
+  for (const address of ['30.0.0.1', '192.168.5.1']) {
+    const teller = { number: 1, messenger: { address } } as PeerConnection
+    run.extended(teller, EXTENDED.pex, encodePex(EXTENDED.pex, added, []).subarray(1))
+  }
+  assert.deepEqual(
+    heard.mock.calls.map(({ arguments: [event] }) => event?.kind === 'pex' && event.added),
+    [[added[4]], [added[2], added[4]]],
+  )
 })

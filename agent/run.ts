@@ -8,7 +8,7 @@ import { decodeMetadata, EXTENDED, encodePex } from '@skep/wire/extensions.ts'
 import { LEAF_BYTES } from '@skep/wire/merkle.ts'
 import { MESSAGE } from '@skep/wire/peer-wire.ts'
 import { openStore, type Store, type StoreEvents, type StoreOptions } from './disk/store.ts'
-import type { Reach } from './finding/reach.ts'
+import { mayTellOf, type Reach } from './finding/reach.ts'
 import { Hashes, sumsOf } from './hashes.ts'
 import type { MagnetRun } from './magnet.ts'
 import { introduce, tellInfo } from './net/extensions.ts'
@@ -18,7 +18,7 @@ import { hash } from './sources.ts'
 import { type Common, Swarm } from './swarm.ts'
 import { admits } from './torrent/admission.ts'
 import { hasBit } from './torrent/bits.ts'
-import type { Effects, PeerNumber, TorrentEvent } from './torrent/events.ts'
+import type { Candidate, Effects, PeerNumber, TorrentEvent } from './torrent/events.ts'
 import { handOver } from './torrent/hand-over.ts'
 import { PieceRoots } from './torrent/piece-roots.ts'
 import { expects, step } from './torrent/step.ts'
@@ -335,7 +335,10 @@ export class TorrentRun extends Swarm implements Home {
       pex: (to, added, dropped) => {
         const connection = peer(to)
         const number = connection?.said?.pex ?? 0
-        if (number > 0) connection!.tellLong(MESSAGE.extended, encodePex(number, added, dropped))
+        if (connection === undefined || number <= 0) return
+        // What lies on our own networks is no business of the Internet's.
+        const fits = ({ address }: Candidate): boolean => mayTellOf(connection.messenger.address, address)
+        connection.tellLong(MESSAGE.extended, encodePex(number, added.filter(fits), dropped.filter(fits)))
       },
       disconnect: (to, reason) => this.expel(peer(to), reason),
       complete: () => this.completed(),

@@ -5,6 +5,7 @@
 import { decodePex, EXTENDED } from '@skep/wire/extensions.ts'
 import type { Handshake } from '@skep/wire/peer-wire.ts'
 import type { Disk } from './disk/disk.ts'
+import { mayTellOf } from './finding/reach.ts'
 import type { Self } from './net/extensions.ts'
 import type { Messenger } from './net/messenger.ts'
 import { type Allowances, type Home, PeerConnection } from './net/peer-connection.ts'
@@ -133,7 +134,9 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
 
   extended(connection: PeerConnection, number: number, body: Uint8Array): void {
     const added = number === EXTENDED.pex ? decodePex(body) : null
-    if (added !== null) this.hear({ kind: 'pex', peer: connection.number, added })
+    if (added === null) return
+    const believed = added.filter(({ address }) => mayTellOf(connection.messenger.address, address))
+    this.hear({ kind: 'pex', peer: connection.number, added: believed })
   }
 
   /** Hashes of version 2 (BEP 52). */

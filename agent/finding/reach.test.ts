@@ -79,6 +79,7 @@ test('nobody tells of peers that are nearer to us than he is', () => {
   assert.equal(mayTellOf('8.8.8.8', '127.0.0.1'), false)
   assert.equal(mayTellOf('192.168.5.1', '192.168.5.9'), true)
   assert.equal(mayTellOf('192.168.5.1', '127.0.0.1'), false)
+  assert.equal(mayTellOf('fe80::1%eth0', '127.0.0.1'), false)
   assert.equal(mayTellOf('127.0.0.1', '127.0.0.1'), true)
   assert.equal(mayTellOf('127.0.0.1', '224.0.0.1'), false)
   assert.equal(mayTellOf('127.0.0.1', 'a.name'), false)

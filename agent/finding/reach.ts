@@ -16,13 +16,13 @@ const NEARNESS: Readonly<Record<Scope, number>> = {
 }
 
 /**
- * Whether a tracker at `teller` may name a peer at `peer`: nobody tells of what is nearer to us than he is
- * himself. So a tracker on the local network names its neighbours, and one on the Internet cannot make us
- * knock at them.
+ * Whether a tracker or peer at `teller` may name a peer at `peer`: nobody tells of what is nearer to us than
+ * he is himself. So who is on the local network names its neighbours, and who is on the Internet cannot make
+ * us knock at them.
  */
 export const mayTellOf = (teller: string, peer: string): boolean => {
   const nearness = NEARNESS[scopeOf(peer)]
-  return nearness <= NEARNESS[scopeOf(teller)] && nearness < NEARNESS.multicast
+  return nearness <= NEARNESS[scopeOf(teller.split('%')[0]!)] && nearness < NEARNESS.multicast
 }
 
 /** A host as it stands in a URL, without brackets, and its port. */
