@@ -153,7 +153,10 @@ export class Commanded implements Controlled {
     })
   }
 
-  private async publish(command: Of<'publish'>, progress: (share: number) => void): Promise<Result> {
+  async publish(
+    command: Omit<Of<'publish'>, 'command' | 'id'>,
+    progress: (share: number) => void,
+  ): Promise<Results['publish']> {
     const { session, places, shared, version, signal } = this.o
     const { name, comment, pieceLengthBytes, trackers = [] } = command
     const named = trackers.length > 0 ? trackers : shared.extraTrackers

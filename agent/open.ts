@@ -1,6 +1,7 @@
 // A whole agent, from its folders to its control port, and back again. Refuses: two agents on one data
 // folder.
 
+import { realpath } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import type { PairingOffer } from '@skep/wire/control.ts'
@@ -12,12 +13,16 @@ import { openControl } from './open-control.ts'
 import { openWays } from './open-ways.ts'
 import type { AgentConfig } from './options.ts'
 import { Places } from './places.ts'
+import { publishFolder } from './publish-dir.ts'
 import { STOPS } from './refusals.ts'
 import { Room } from './room.ts'
 import { servicesOf, tellName } from './services.ts'
 import { AS_IT_IS, Session } from './session.ts'
 import { readTorrent } from './sources.ts'
 import { watchFolder } from './watch-dir.ts'
+
+/** As `skep agent publish` makes it without more words. */
+const USUAL_TORRENT = { version: 'hybrid', private: false, tickets: false } as const
 
 /** What was not given may be decided by the machine. */
 export type Opening = {
@@ -76,18 +81,33 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
       ends.push(await watchFolder({ folder: config.watchDir, add, log: options.log }))
     }
 
-    const places = new Places([downloadDir, ...config.shareDirs])
+    const { publishDir, shareDirs } = config
+    const places = new Places([downloadDir, ...shareDirs, ...(publishDir === null ? [] : [publishDir])])
     const { name, version } = { name: config.name ?? 'agent', version: options.version }
     const room = new Room(downloadDir)
     await room.look()
     const stopping = new AbortController()
-    ends.push(() => stopping.abort(STOPS()))
+    let publishing = Promise.resolve()
+    ends.push(() => {
+      stopping.abort(STOPS())
+      return publishing
+    })
     const commands = new Commanded({
       ...{ room, signal: stopping.signal },
       ...{ shared, session, places, downloadDir, name, version, services: opening.services ?? [] },
       hasCluster: (opening.cluster ?? null) !== null,
       reach: (url) => newReach([url]),
     })
+    if (publishDir !== null) {
+      await makeFolder(publishDir)
+      const folder = await realpath(publishDir)
+      publishing = publishFolder({
+        ...{ folder, log: options.log, signal: stopping.signal },
+        has: (name) =>
+          Iterator.from(session.rows()).some((row) => row.name === name && row.folder === folder),
+        publish: async (path) => (await commands.publish({ ...USUAL_TORRENT, path }, () => {})).magnet,
+      })
+    }
     const control = await openControl(opening, {
       agent: commands,
       totals: () => shared.peers.totals(),

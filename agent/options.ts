@@ -32,6 +32,7 @@ export type AgentConfig = {
   readonly dataDir: string
   readonly downloadDir: string
   readonly watchDir: string | null
+  readonly publishDir: string | null
   readonly shareDirs: readonly string[]
   readonly recheck: 'changed' | 'all'
   readonly allocation: 'sparse' | 'full'
@@ -106,6 +107,13 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: OPTIONAL_FOLDER,
     default: null,
     sentence: 'Adds each .torrent file that is put there.',
+  },
+  publishDir: {
+    flag: 'publish-dir',
+    group: 'agent',
+    type: OPTIONAL_FOLDER,
+    default: null,
+    sentence: 'Publishes and seeds each file or folder that is put there, once it has stopped changing.',
   },
   shareDirs: {
     flag: 'share-dir',

@@ -26,7 +26,8 @@ export function factsOf(run: TorrentRun | null, asked: number): Facts {
   }
   const { complete, peers, upBytes, downBytes } = run.torrent
   const wanted = complete ? 0 : Math.max(0, PEERS_WANTED - peers.size)
-  return { uploaded: upBytes, downloaded: downBytes, left: leftBytes(run), wanted }
+  const left = leftBytes(run)
+  return { uploaded: upBytes, downloaded: downBytes, left, partial: complete && left > 0, wanted }
 }
 
 /** Only its trackers tell of the peers of a private torrent (BEP 27). */

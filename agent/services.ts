@@ -2,6 +2,7 @@
 // addresses: name and size of what was published here, and the agent's own name. Refuses: to insist: other
 // trackers have no such service, and a cluster may let nobody in.
 
+import { setTimeout } from 'node:timers/promises'
 import { ticketOf } from '@skep/wire/announce-url.ts'
 import type { TorrentRow } from '@skep/wire/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/metainfo.ts'
@@ -10,8 +11,10 @@ import type { Ways } from './shared.ts'
 
 const CALLS = '/skep.tracker.v1.Tracker/'
 const PATIENCE_MS = 10_000
-/** Between two looks for a torrent to tell the name with, milliseconds: doubled from one to the other. */
-const [LOOK_FIRST_MS, LOOK_MOST_MS] = [500, 60_000]
+/** Between two tries to tell the name, milliseconds: doubled each time; without a torrent to a minute. */
+const [TRY_FIRST_MS, LOOK_MOST_MS] = [500, 60_000]
+/** Not Found, Method Not Allowed, Not Implemented. */
+const NO_SUCH_CALL: readonly unknown[] = [404, 405, 501]
 /** A replica forgets a name after three times as long. */
 const NAME_AGAIN_MS = 10 * 60_000
 
@@ -41,7 +44,8 @@ export function tellPublication(caller: Caller, services: readonly Service[], me
 
 /**
  * Now and then, until what is returned is called: an Announce that only asks (port 0), of a torrent that
- * these trackers hear of anyway. Who has no such call is not asked again.
+ * these trackers hear of anyway. Who did not take it is told again soon, with the next torrent; who has no
+ * such call is not asked again.
  */
 export function tellName(
   caller: Caller,
@@ -49,19 +53,24 @@ export function tellName(
   peerName: string,
   torrents: () => Iterable<TorrentRow>,
 ): () => void {
-  const asked = new Set(services)
-  const look = (waitedMs: number): void => {
-    if (asked.size === 0) return
-    const torrent = Iterator.from(torrents()).find(isAnnounced)
-    const waitMs = torrent === undefined ? Math.min(2 * waitedMs, LOOK_MOST_MS) : NAME_AGAIN_MS
-    timer = setTimeout(look, waitMs, waitMs)
-    if (torrent === undefined) return
-    const said = { peerName, infoHash: torrent.infoHash.slice(0, 40), numwant: 0 }
-    for (const service of asked)
-      void call(caller, service, 'Announce', said).then((status) => status === 404 && asked.delete(service))
+  const ended = new AbortController()
+  const tell = async (service: Service): Promise<void> => {
+    let [waitMs, refusals] = [TRY_FIRST_MS, 0]
+    while (await setTimeout(waitMs, true, { signal: ended.signal }).catch(() => false)) {
+      const announced = [...torrents()].filter(isAnnounced)
+      const infoHash = announced[refusals % announced.length]?.infoHash.slice(0, 40)
+      if (infoHash === undefined) {
+        waitMs = Math.min(2 * waitMs, LOOK_MOST_MS)
+        continue
+      }
+      const outcome = await call(caller, service, 'Announce', { peerName, infoHash, numwant: 0 })
+      if (NO_SUCH_CALL.includes(outcome)) return
+      if (outcome !== 200) refusals++
+      waitMs = Math.min(outcome === 200 ? NAME_AGAIN_MS : TRY_FIRST_MS * 2 ** refusals, NAME_AGAIN_MS)
+    }
   }
-  let timer = setTimeout(look, LOOK_FIRST_MS, LOOK_FIRST_MS)
-  return () => clearTimeout(timer)
+  for (const service of services) void tell(service)
+  return () => ended.abort()
 }
 
 const isAnnounced = (row: TorrentRow): boolean =>

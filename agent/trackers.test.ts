@@ -2,8 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
+import { on, once } from 'node:events'
 import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
+import { json } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { startSmallTracker } from './finding/trackers/sim/tracker.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
@@ -131,4 +135,24 @@ test('what is complete is not so again, neither after a restart nor where files 
   assert.equal(paused.progress, 1)
   await finder.stop()
   assert.deepEqual(events(), ['started 0', 'stopped 0'], 'where the files were there')
+})
+
+test('a cluster that cannot take the name of the agent at first is told it again', async (t) => {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  t.after(() => server.close().closeAllConnections())
+  const requests = on(server, 'request')
+  const home = await folder(t)
+  const trackers = [`http://127.0.0.1:${(server.address() as AddressInfo).port}/announce`]
+  const { link, stop } = await agent(home, { trackers, name: 'attic' })
+  await writeFile(join(home, 'files/film'), 'a')
+  await link.ask({ command: 'publish', path: join(home, 'files/film') })
+  let calls = 0
+  for await (const [request, response] of requests) {
+    if (request.url.endsWith('/Announce'))
+      calls += Number(((await json(request)) as { peerName: string }).peerName === 'attic')
+    response.writeHead(503).end()
+    if (calls === 2) break
+  }
+  await stop()
 })

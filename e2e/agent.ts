@@ -10,6 +10,7 @@ import { parseArgs } from 'node:util'
 import { canNamespace, enterWorld } from '@skep/testing/tools/world.ts'
 import { type Scenario, scenariosWith } from './agent/scenarios.ts'
 import { HTTP_PORT, Scene, UDP_PORT } from './agent/scene.ts'
+import { installWebTorrent, webTorrentHere } from './agent/webtorrent.ts'
 import { installClients } from './clients/install.ts'
 import { clientsHere } from './clients/programs.ts'
 import { buildNetwork } from './network.ts'
@@ -18,10 +19,10 @@ import { startTracker, trackerReady } from './tracker-process.ts'
 const HOSTS = 5
 const HELP = `npm run e2e:agent -- [--only TEXT] [--quick] [--list] [--keep] [--no-install]
 
-The agent downloads from and seeds to aria2, transmission, rtorrent, qBittorrent and libtorrent's binding; by torrent
-files and magnet links, of version 1, 2 and both; without trackers; through a kill -9, a killed leader, limits and
-commands. Needs Linux and root: each client has a host of its own. Missing Debian packages are installed, libtorrent
-comes from PyPI.
+The agent downloads from and seeds to aria2, transmission, rtorrent, qBittorrent, libtorrent's binding and WebTorrent;
+by torrent files and magnet links, of version 1, 2 and both; without trackers; through a kill -9, a killed leader,
+limits and commands. Needs Linux and root: each client has a host of its own. Missing Debian packages are installed,
+libtorrent comes from PyPI, WebTorrent from npm.
 
   --only TEXT   only the scenarios whose name contains it
   --quick       only those that are for each change
@@ -56,7 +57,7 @@ async function all({ only = '', quick, keep }: Values): Promise<number> {
   const { here, missing } = clientsHere()
   for (const { client, why } of missing) say(`left out: ${client.name} (${why})`)
   const hasLibtorrent = here.some(({ name }) => name === 'libtorrent')
-  const scenarios = scenariosWith(here).filter(
+  const scenarios = scenariosWith([...here, ...webTorrentHere()]).filter(
     (one) =>
       one.name.includes(only) && (quick !== true || one.quick) && (hasLibtorrent || one.libtorrent !== true),
   )
@@ -103,8 +104,9 @@ async function main(args: string[]): Promise<number> {
   }
   if (values.inside === true) return all(values)
   if (values['no-install'] !== true) await installClients(say)
+  if (values['no-install'] !== true && values.quick !== true) await installWebTorrent(say)
   if (values.list === true) {
-    for (const { name } of scenariosWith(clientsHere().here)) say(name)
+    for (const { name } of scenariosWith([...clientsHere().here, ...webTorrentHere()])) say(name)
     return 0
   }
   if (!canNamespace()) {

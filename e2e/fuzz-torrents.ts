@@ -1,8 +1,11 @@
-// What strangers say of torrents, spoilt: magnet links, and hashes of version 2 as peers ask for and send
-// them. Refuses: a link that is read otherwise once it was written again, and a hash that is believed without
-// a proof.
+// What is said of torrents, spoilt: magnet links, resume data, and hashes of version 2 as peers ask for and
+// send them. Refuses: a link that is read otherwise once it was written again, and a hash that is believed
+// without a proof.
 
 import { hash as sumOf } from 'node:crypto'
+import { crc32 } from 'node:zlib'
+import { readResume, writeResume } from '@skep/agent/disk/resume.ts'
+import { CONTENTS } from '@skep/agent/disk/sim/lives.ts'
 import { PieceRoots } from '@skep/agent/torrent/piece-roots.ts'
 import type { Random } from '@skep/testing/random.ts'
 import { latin1 } from '@skep/wire/bencode.ts'
@@ -19,6 +22,17 @@ const LINKS = [
   `magnet:?xt=urn:btih:YEX6DQDLXISUVHOJ6UM3GNNKPQJWPKEK&tr=udp%3A%2F%2Ft.example%3A6969&tr.2=http://u.example/a+b`,
   `magnet:?xt.1=urn:btih:${'0f'.repeat(20)}&x.pe=10.0.0.1:6881&x.pe=[2001:db8::1]:1&ws=https://w.example/&so=0,2,4-7`,
 ]
+
+const RESUME_MOST_BYTES = 1000
+const RESUME = writeResume(CONTENTS, {
+  ...{
+    have: Uint8Array.of(0xff, 0, 0x20),
+    partial: new Map([[9, Uint8Array.of(0xa0)]]),
+    extra: { any: [1] },
+  },
+  ...{ aside: new Set([1]), names: new Map([[2, 'in/other']]), unproven: new Set([0]) },
+  marks: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n }, null, null, null],
+})
 
 /** Pieces of the files: of one run of hashes and of several. */
 const PIECES = [5, 1030] as const
@@ -55,6 +69,15 @@ export const torrentTargets = (): FuzzTarget[] => {
       const written = magnetLink(read.magnet)
       const again = readMagnet(written)
       if (!again.ok || magnetLink(again.magnet) !== written) throw new Error(`another link: ${written}`)
+    }),
+    target('resume data', (random, keep) => {
+      const bytes = Buffer.from(mutateBytes(random, RESUME, RESUME_MOST_BYTES))
+      // Under a right sum, or nothing behind it would be read.
+      if (bytes.length >= 12) bytes.writeUInt32BE(crc32(bytes.subarray(12)), 8)
+      keep(bytes)
+      const read = readResume(CONTENTS, bytes)
+      if (read !== null && readResume(CONTENTS, writeResume(CONTENTS, read)) === null)
+        throw new Error('what was believed cannot be kept')
     }),
     target('hashes of version 2', (random, keep) => {
       if (world === null) {

@@ -21,7 +21,8 @@ export type AnnounceRequest = {
   readonly downloaded: number | bigint
   /** Bytes still missing; 0 makes a seeder. */
   readonly left: number | bigint
-  readonly event?: AnnounceEvent
+  /** `paused`: by a partial seed (BEP 21). */
+  readonly event?: AnnounceEvent | 'paused'
   readonly numwant?: number
   /** 32 bits; sent as eight hex digits. */
   readonly key?: number

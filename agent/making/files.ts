@@ -34,6 +34,8 @@ const DEPTH_MOST = 90
 const SYSTEM =
   /^(thumbs\.db|ehthumbs\.db|desktop\.ini|__macosx|\$recycle\.bin|system volume information|lost\+found)$/i
 
+export const isHidden = (name: string): boolean => name.startsWith('.') || SYSTEM.test(name)
+
 /** `hidden`: those, and the files of systems, too. Rejects with `Unfit`. */
 export async function findFiles(path: string, hidden: boolean): Promise<Sources> {
   const top = await lstat(path, { bigint: true }).catch((error: Error) => {
@@ -48,8 +50,7 @@ export async function findFiles(path: string, hidden: boolean): Promise<Sources>
     const entries = await readdir(join(path, ...below), { withFileTypes: true, encoding: 'buffer' })
     for (const entry of entries.sort((a, b) => Buffer.compare(a.name, b.name))) {
       const name = nameOf(entry, join(path, ...below))
-      const isHidden = name.startsWith('.') || SYSTEM.test(name)
-      if (name.startsWith('.skep-') || (isHidden && !hidden)) leftOut++
+      if (name.startsWith('.skep-') || (isHidden(name) && !hidden)) leftOut++
       else if (entry.isDirectory()) await look([...below, name])
       else if (entry.isFile()) files.push(sourceAt(path, [...below, name]))
       else leftOut++

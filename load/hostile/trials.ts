@@ -67,7 +67,8 @@ export async function beside(
   way: string | undefined,
   undisturbed?: Transferred,
 ): Promise<Trial> {
-  const { does, gone, magnet, dht } = way === undefined ? { does: 'nobody bad' } : WAYS[way]!(HONEST_RATE)
+  const { does, gone, banned, magnet, dht } =
+    way === undefined ? { does: 'nobody bad' } : WAYS[way]!(HONEST_RATE)
   const client = dht === true ? { ...ours, command: (p: Place) => [...ours.command(p), '--dht', 'on'] } : ours
   const link = magnetLink({ infoHashV1: whole.infoHash, infoHashV2: null, trackers: [world.tracker.url] })
   const content = magnet === true ? { ...whole, magnet: link } : whole
@@ -87,6 +88,7 @@ export async function beside(
     const faults = [
       wasted > WASTED_MOST && `${(100 * wasted).toFixed(1)} % wasted`,
       gone === true && left > 0 && `${left} of them still connected`,
+      banned === true && seen!.banned < EACH && `only ${seen!.banned} of ${EACH} banned`,
       more > MORE_MEMORY_MOST && `${(more / 1e6).toFixed(0)} MB more memory`,
     ].filter((fault) => fault !== false)
     return { ...result, moved, ...seen!, failed: faults.length === 0 ? undefined : faults.join(', ') }

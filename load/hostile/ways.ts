@@ -26,6 +26,8 @@ export type Way = {
   readonly does: string
   /** What it does no honest client does: it must not be there in the end. */
   readonly gone?: true
+  /** Its address is not let in again, either. */
+  readonly banned?: true
   readonly fast?: true
   /** It only means who has nothing but a magnet link. */
   readonly magnet?: true
@@ -71,6 +73,7 @@ const spoiling = (does: string, wrong: (number: number) => boolean): Way => {
   return {
     does,
     gone: true,
+    banned: true,
     greeted: seeds,
     message: (line, id, body) => void (id === REQUEST && serving.request(line, body)),
   }
@@ -118,6 +121,7 @@ export const WAYS: Ways = {
   unasked: () => ({
     does: 'sends blocks that nobody asked for, without end',
     gone: true,
+    banned: true,
     greeted: (line) => {
       seeds(line)
       const block = randomBytes(BLOCK_BYTES)
@@ -182,6 +186,7 @@ export const WAYS: Ways = {
   'out-of-range': () => ({
     does: 'has, asks for and sends pieces that do not exist',
     gone: true,
+    banned: true,
     greeted: (line) => {
       seeds(line)
       const beyond = line.target.piecesCount

@@ -200,7 +200,9 @@ function requestOf(
 }
 
 async function announceHttp(ways: Ways, what: What, lane: Lane): Promise<Reply> {
-  const { url, facts, event, numwant, peerId, port, signal, trackerIds } = what
+  const { url, facts, numwant, peerId, port, signal, trackerIds } = what
+  // BEP 21; BEP 15 has no such event.
+  const event = what.event === '' && facts.partial === true ? 'paused' : what.event
   const { infoHash, family } = lane
   const lanesId = `${Buffer.from(infoHash).toString('hex')} ${family}`
   const query = announceQuery({ ...facts, infoHash, peerId, port, event, numwant, key: ways.key })

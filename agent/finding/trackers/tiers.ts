@@ -10,6 +10,8 @@ export type Facts = {
   readonly downloaded: number
   /** Bytes still missing; 0 makes a seeder. */
   readonly left: number
+  /** A partial seed (BEP 21): something is missing, and not wanted. */
+  readonly partial?: boolean
   /** Peers that would be of use beyond those that are known; 0: none. */
   readonly wanted: number
 }

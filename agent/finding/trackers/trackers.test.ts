@@ -12,7 +12,13 @@ import { newReach } from '../reach.ts'
 import { signerFor, type Ways } from './announce.ts'
 import { Signer } from './signer.ts'
 import { type SmallTracker, startSmallTracker } from './sim/tracker.ts'
-import { openTrackers, type TorrentOptions, type Trackers, type TrackerView } from './trackers.ts'
+import {
+  openTrackers,
+  type TorrentOptions,
+  type TorrentTrackers,
+  type Trackers,
+  type TrackerView,
+} from './trackers.ts'
 
 const HASH = new Uint8Array(20).fill(0xab)
 const SECOND = new Uint8Array(20).fill(0x20)
@@ -72,6 +78,21 @@ test('two agents find each other by UDP and by HTTP, and say when they come, com
       ...['7002 ab completed', '7002 ab started', '7002 ab stopped'],
     ])
   }
+})
+
+test('a partial seed says so by HTTP, in place of no event (BEP 21)', async (t) => {
+  const tracker = await small()
+  const facts = () => ({ uploaded: 0, downloaded: 0, left: 100, partial: true, wanted: 0 })
+  const answered = Promise.withResolvers<void>()
+  const onState = (): void => void (its.view()[0]?.state === 'working' && answered.resolve())
+  const its: TorrentTrackers = agent([tracker.http]).add(torrent([[tracker.http]], { facts, onState }))
+  await answered.promise
+  const now = performance.now.bind(performance)
+  t.mock.method(performance, 'now', () => now() + 3_600_000)
+  its.setTiers([[tracker.http]])
+  assert.equal((await tracker.until(({ event }) => event !== 'started')).event, 'paused')
+  // While the clock is ahead.
+  await its.stop()
 })
 
 test('with a client key each announce is signed, so that its bytes are good nowhere else', async () => {

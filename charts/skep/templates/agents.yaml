@@ -117,6 +117,8 @@ spec:
               value: /data/files
             - name: SKEP_AGENT_WATCH_DIR
               value: /data/watch
+            - name: SKEP_AGENT_PUBLISH_DIR
+              value: /data/publish
           ports:
             - name: peers
               containerPort: 6881

@@ -1,5 +1,5 @@
 // Peer agents in the cluster: a file on the volume of one is published there, downloaded by another that
-// knows the magnet link alone, and still seeded by the first after its pod was replaced. Refuses: any
+// knows its info-hash alone, and still seeded by the first after its pod was replaced. Refuses: any
 // tracker but the cluster's, which both find by its Service.
 
 import type { TrackerRow } from '@skep/wire/control.ts'
@@ -10,7 +10,11 @@ import { browse } from './page.ts'
 import { helm } from './upgrade.ts'
 
 const PODS = [`${RELEASE}-agents-0`, `${RELEASE}-agents-1`] as const
-const FILE = '/data/files/film.mkv'
+/** Where it lies at the first, and at the second. */
+const FILES: Readonly<Record<string, string>> = {
+  [PODS[0]]: '/data/publish/film.mkv',
+  [PODS[1]]: '/data/files/film.mkv',
+}
 const BYTES = 32 << 20
 
 async function within(world: World, pod: string, ...command: string[]): Promise<string> {
@@ -40,7 +44,7 @@ const seeds = (world: World, pod: string): Promise<void> =>
   })
 
 const sum = (world: World, pod: string): Promise<string> =>
-  within(world, pod, '-p', `crypto.hash('sha256', fs.readFileSync('${FILE}'))`)
+  within(world, pod, '-p', `crypto.hash('sha256', fs.readFileSync('${FILES[pod]}'))`)
 
 const turn = async (
   world: World,
@@ -89,9 +93,10 @@ export const agents: Scenario = {
     await turn(world, PODS.length)
     await ready(world)
     const [first, second] = PODS
-    await within(world, first, '-e', `fs.writeFileSync('${FILE}', crypto.randomBytes(${BYTES}))`)
-    const { magnet } = await agent<{ magnet: string }>(world, first, 'publish', FILE)
-    await agent(world, second, 'add', magnet)
+    await within(world, first, '-e', `fs.writeFileSync('${FILES[first]}', crypto.randomBytes(${BYTES}))`)
+    await seeds(world, first)
+    const [{ infoHash }] = await agent<[{ infoHash: string }]>(world, first, 'list')
+    await agent(world, second, 'add', infoHash)
     await seeds(world, second)
     const wanted = await sum(world, first)
     if ((await sum(world, second)) !== wanted) throw new Error('what arrived is not what was published')
@@ -99,9 +104,9 @@ export const agents: Scenario = {
     await ready(world)
     await seeds(world, first)
     if ((await sum(world, first)) !== wanted) throw new Error('the volume of a new pod has other bytes')
-    world.say(`  ${BYTES >> 20} MiB from pod to pod by a magnet link, seeded again by the pod that followed`)
+    world.say(`  ${BYTES >> 20} MiB from pod to pod by its info-hash, seeded again by the pod that followed`)
     if (world.target.lab === undefined) return
-    await secured(world, magnet.slice(magnet.indexOf('btih:') + 5).slice(0, 40))
+    await secured(world, infoHash)
     world.say('  the same agents announce by https, and sign with a client key')
     const { code } = await agent<{ code: string }>(world, second, 'pair')
     world.say(
