@@ -9,6 +9,7 @@ import { magnetLink } from '@skep/wire/magnet.ts'
 import type { Controlled, MediaFile, OwnCommand } from './control/agent.ts'
 import { Refusal } from './control/refusal.ts'
 import type { Reach } from './finding/reach.ts'
+import type { Origin } from './kept.ts'
 import { makeTorrent } from './making/make.ts'
 import type { Places } from './places.ts'
 import type { Room } from './room.ts'
@@ -156,6 +157,7 @@ export class Commanded implements Controlled {
   async publish(
     command: Omit<Of<'publish'>, 'command' | 'id'>,
     progress: (share: number) => void,
+    origin: Origin | null = null,
   ): Promise<Results['publish']> {
     const { session, places, shared, version, signal } = this.o
     const { name, comment, pieceLengthBytes, trackers = [] } = command
@@ -173,6 +175,7 @@ export class Commanded implements Controlled {
     const found = readTorrent(made.bytes)
     const { infoHash } = await session.add(found, {
       ...{ ...AS_IT_IS, folder: made.folder, whole: true, names: Object.fromEntries(made.names), trackers },
+      origin,
     })
     // Who is told of it finds it seeded.
     await session.find([infoHash])[0]!.settle()

@@ -239,7 +239,7 @@ export class Entry {
 
   private async open(contents: Known): Promise<void> {
     const { infoHashes, magnet, anew } = this
-    const { folder, from, whole } = this.kept
+    const { folder, from, whole, origin } = this.kept
     const names = new Map(Object.entries(this.kept.names).map(([file, path]) => [Number(file), path]))
     const opening = new AbortController()
     this.anew = false
@@ -262,7 +262,7 @@ export class Entry {
       }
       this.run = await this.shared.peers.open({
         ...{ infoHashes, contents, folder, from, on, anew, names, whole: whole && !anew, magnet },
-        wanted: wantedFiles(contents, this.kept.files),
+        ...{ wanted: wantedFiles(contents, this.kept.files), readOnly: origin !== null },
         pieceLayers: contents.pieceLayers,
         webSeeds: { urls: this.kept.webSeeds, reach: this.shared.reach },
         stateFile: this.shared.keeping.statePath(this.kept.infoHash),

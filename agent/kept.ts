@@ -11,6 +11,9 @@ import { makePrivateFolder, readWhole, removeFile, writeWhole } from './files.ts
 import type { Candidate } from './torrent/events.ts'
 import type { PeerWish } from './wishes.ts'
 
+/** In --publish-dir: a file or folder, and a sum of how it looked when its torrent was made. */
+export type Origin = { readonly path: string; readonly look: string }
+
 export type Kept = {
   /** 40 hexadecimal digits, as in `TorrentRow`. */
   readonly infoHash: string
@@ -50,6 +53,8 @@ export type Kept = {
   readonly peers: Readonly<Record<string, PeerWish>>
   /** All of it was there when it was made (`publish`). */
   readonly whole: boolean
+  /** Not null: its files are somebody else's to write. */
+  readonly origin: Origin | null
   /** Files that lie elsewhere than the torrent says, by paths below `folder`, as they were published. */
   readonly names: Readonly<Record<number, string>>
 }
@@ -57,7 +62,7 @@ export type Kept = {
 /** Of a torrent of which nothing else was said, also by files that an earlier version wrote. */
 export const NOTHING_SAID = {
   ...{ infoHashV2: null, link: null, tiers: [], trackers: [], webSeeds: [], from: [], names: {} },
-  ...{ paused: false, untilMetadata: false, sequential: false, whole: false },
+  ...{ paused: false, untilMetadata: false, sequential: false, whole: false, origin: null },
   ...{ downLimit: null, upLimit: null, completedAt: null, downloadedBytes: 0, uploadedBytes: 0 },
   ...{ files: {}, met: [], peers: {}, labels: [] },
 } satisfies Partial<Kept>

@@ -1,7 +1,6 @@
 // A whole agent, from its folders to its control port, and back again. Refuses: two agents on one data
 // folder.
 
-import { realpath } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import type { PairingOffer } from '@skep/wire/control.ts'
@@ -13,7 +12,7 @@ import { openControl } from './open-control.ts'
 import { openWays } from './open-ways.ts'
 import type { AgentConfig } from './options.ts'
 import { Places } from './places.ts'
-import { publishFolder } from './publish-dir.ts'
+import { openPublishDir, publishFolder } from './publish-dir.ts'
 import { STOPS } from './refusals.ts'
 import { Room } from './room.ts'
 import { servicesOf, tellName } from './services.ts'
@@ -52,7 +51,7 @@ export type RunningAgent = {
 /** The data folder is another agent's. */
 export class InUse extends Error {}
 
-/** Rejects with `InUse`, `PortTaken`, or what a file system says. */
+/** Rejects with `InUse`, `PortTaken`, `UsageError`, or what a file system says. */
 export async function openAgent(options: Omit<Opening, 'ends'>): Promise<RunningAgent> {
   const opening: Opening = { ...options, ends: [] }
   const { config, ends } = opening
@@ -81,8 +80,8 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
       ends.push(await watchFolder({ folder: config.watchDir, add, log: options.log }))
     }
 
-    const { publishDir, shareDirs } = config
-    const places = new Places([downloadDir, ...shareDirs, ...(publishDir === null ? [] : [publishDir])])
+    const folder = config.publishDir === null ? null : await openPublishDir(config.publishDir, config)
+    const places = new Places([downloadDir, ...config.shareDirs, ...(folder === null ? [] : [folder])])
     const { name, version } = { name: config.name ?? 'agent', version: options.version }
     const room = new Room(downloadDir)
     await room.look()
@@ -98,16 +97,14 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
       hasCluster: (opening.cluster ?? null) !== null,
       reach: (url) => newReach([url]),
     })
-    if (publishDir !== null) {
-      await makeFolder(publishDir)
-      const folder = await realpath(publishDir)
+    if (folder !== null)
       publishing = publishFolder({
         ...{ folder, log: options.log, signal: stopping.signal },
-        has: (name) =>
-          Iterator.from(session.rows()).some((row) => row.name === name && row.folder === folder),
-        publish: async (path) => (await commands.publish({ ...USUAL_TORRENT, path }, () => {})).magnet,
+        torrents: () => Array.from(session.entries.values(), ({ kept }) => kept),
+        publish: async (origin) =>
+          (await commands.publish({ ...USUAL_TORRENT, path: origin.path }, () => {}, origin)).magnet,
+        remove: (infoHash) => session.remove(session.find([infoHash]), false),
       })
-    }
     const control = await openControl(opening, {
       agent: commands,
       totals: () => shared.peers.totals(),

@@ -1,54 +1,89 @@
-// What is put into the folder of --publish-dir is published: when it is whole, and once.
+// What is put into the folder of --publish-dir is published: when it is whole, once, and as it is now.
 
 import assert from 'node:assert/strict'
 import { EventEmitter, once } from 'node:events'
-import { appendFile, mkdir, rm, writeFile } from 'node:fs/promises'
+import { appendFile, mkdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
-import { publishFolder } from './publish-dir.ts'
+import { type PublishOptions, publishFolder } from './publish-dir.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
-test('what grows, is hidden or has a torrent is left alone; what was refused is tried once it changes', async (t) => {
+/** An empty folder that is looked at when the test says so. */
+async function watched(t: TestContext) {
   const home = await folder(t)
-  const [looks, stop, tried] = [new EventEmitter(), new AbortController(), [] as string[]]
-  const over = publishFolder({
+  const [looks, stop, said] = [new EventEmitter(), new AbortController(), [] as string[]]
+  const torrents = new Map<string, ReturnType<PublishOptions['torrents']>[number]>()
+  void publishFolder({
     ...{ folder: home, signal: stop.signal, log: openLogger({ level: 'silent', format: 'json', name: '' }) },
-    has: (name) => name === 'known',
-    async publish(path) {
-      tried.push(basename(path))
-      if (basename(path) === 'unfit') throw new Error('it is empty')
+    torrents: () => [...torrents.values()],
+    async publish(origin) {
+      const name = basename(origin.path)
+      said.push(`+${name}`)
+      if (name === 'unfit') throw new Error('it is empty')
+      torrents.set(name, { infoHash: name, name, folder: home, names: {}, origin })
       return 'magnet:'
     },
+    remove: async (name) => void (torrents.delete(name) && said.push(`-${name}`)),
     pause: () => Promise.all([once(looks, 'go'), looks.emit('over')]),
   })
+  t.after(() => stop.abort())
   await once(looks, 'over')
-  const look = async (): Promise<string[]> => {
+  const look = async (): Promise<string> => {
     await Promise.all([once(looks, 'over'), looks.emit('go')])
-    return tried.splice(0).sort()
+    return said.splice(0).sort().join(' ')
   }
+  return { home, torrents, look }
+}
+
+test('what grows is waited for; what changes or goes loses its torrent; what was removed stays so', async (t) => {
+  const { home, torrents, look } = await watched(t)
   await mkdir(join(home, 'album'))
-  for (const name of ['album/one', 'film', 'unfit', 'known', '.film.part'])
-    await writeFile(join(home, name), 'a')
-  assert.deepEqual(await look(), [])
+  for (const name of ['album/one', 'film', 'song', 'unfit']) await writeFile(join(home, name), 'a')
+  assert.equal(await look(), '')
   await appendFile(join(home, 'album/one'), 'b')
-  assert.deepEqual(await look(), ['film', 'unfit'])
-  assert.deepEqual([await look(), await look()], [['album'], []])
-  await appendFile(join(home, 'unfit'), 'b')
-  await rm(join(home, 'film'))
-  assert.deepEqual(await look(), [])
-  await writeFile(join(home, 'film'), 'another one')
-  assert.deepEqual([await look(), await look()], [['unfit'], ['film']])
-  stop.abort()
-  looks.emit('go')
-  await over
+  assert.deepEqual([await look(), await look(), await look()], ['+film +song +unfit', '+album', ''])
+  for (const name of ['film', 'unfit']) await appendFile(join(home, name), 'b')
+  await rm(join(home, 'album'), { recursive: true })
+  torrents.delete('song')
+  assert.deepEqual([await look(), await look(), await look()], ['-album -film', '+film +unfit', ''])
 })
 
-test('an agent seeds what lies in that folder, wherever its downloads go', async (t) => {
-  const home = await folder(t)
-  const publishDir = join(home, 'public')
+test('hidden names, links and downloads are not published', async (t) => {
+  const { home, torrents, look } = await watched(t)
+  const download = { infoHash: '', name: 'film', names: {}, origin: null }
+  torrents.set('a', { ...download, folder: home, names: { 0: 'film (2)' } })
+  torrents.set('b', { ...download, folder: join(home, 'films') })
+  await mkdir(join(home, 'films'))
+  for (const name of ['.part', 'film (2)', 'films/film', 'film (2)b']) await writeFile(join(home, name), 'a')
+  await symlink(join(home, 'films'), join(home, 'link'))
+  assert.deepEqual([await look(), await look()], ['', '+film (2)b'])
+})
+
+test('an agent seeds what lies there, and never writes the old bytes over new ones', async (t) => {
+  const [here, there] = [await folder(t), await folder(t)]
+  const publishDir = join(here, 'public')
+  const path = join(publishDir, 'report')
   await mkdir(publishDir)
-  await writeFile(join(publishDir, 'film'), 'a')
-  const { link } = await agent(home, { publishDir })
-  assert.equal((await until(link, seeding)).name, 'film')
+  await writeFile(path, 'the first version')
+  const first = await agent(here, { publishDir })
+  const { infoHash: torrent } = await until(first.link, seeding)
+  const other = await agent(there)
+  const magnet = `magnet:?xt=urn:btih:${torrent}&x.pe=${first.peer}`
+  await other.link.ask({ command: 'add', source: { kind: 'magnet', magnet } })
+  await until(other.link, seeding)
+  await first.stop()
+  await writeFile(path, 'the other version')
+  // Without the folder, so that nobody takes the torrent away.
+  const { link } = await agent(here)
+  await link.ask({ command: 'add-peers', torrent, peers: [other.peer] }).catch(() => {})
+  const { problem } = await until(link, (row) => row.problem !== null || seeding(row))
+  assert.match(problem ?? '', /its files have changed/)
+  assert.equal(await readFile(path, 'utf8'), 'the other version')
+})
+
+test('a folder that holds the token, or the downloads, is refused', async (t) => {
+  const home = await folder(t)
+  await assert.rejects(agent(home, { publishDir: home }), /--data-dir lies in --publish-dir/)
+  await assert.rejects(agent(home, { publishDir: join(home, 'files') }), /--download-dir lies in/)
 })

@@ -25,6 +25,8 @@ import { expects, step } from './torrent/step.ts'
 import { newTorrent, type Torrent } from './torrent/torrent.ts'
 import { WebSeeds } from './web-seeds/web-seeds.ts'
 
+const CHANGED = 'its files have changed since it was published'
+
 /** Bytes a second; null: no limit. */
 export type RateLimits = { readonly down: number | null; readonly up: number | null }
 
@@ -37,6 +39,8 @@ export type RunOptions = StoreOptions & {
   readonly folder: string
   /** How much each file is wanted: 0 not, 1 low, 2 normal, 3 high; null: all normal. */
   readonly wanted?: readonly number[] | null
+  /** What is missing is not fetched: somebody has changed the files on purpose. */
+  readonly readOnly?: boolean
   /** Who has found out what it holds: its peers go over. */
   readonly magnet?: MagnetRun | null
   /** Of a .torrent file of version 2: see `Metainfo`; what is not there is asked of peers. */
@@ -376,6 +380,9 @@ export async function openRun(options: RunOptions, common: Common): Promise<Torr
     if (run === null) early.push(event)
     else run.hear(event)
   }
+  const holdStill = (): void => {
+    if (options.readOnly === true) hear({ kind: 'disk-failed', reason: CHANGED })
+  }
   const on: StoreEvents = {
     verified(piece, ok, sums) {
       hear({ kind: 'verified', piece, ok, sums })
@@ -384,6 +391,7 @@ export async function openRun(options: RunOptions, common: Common): Promise<Torr
     },
     loaded: (piece) => run?.loaded(piece),
     lost(piece) {
+      holdStill()
       hear({ kind: 'lost', piece })
       run?.lost(piece)
     },
@@ -395,7 +403,7 @@ export async function openRun(options: RunOptions, common: Common): Promise<Torr
     ready() {
       options.on.note?.('ready')
       if (run === null) options.on.waits?.(null)
-      else run.hear({ kind: 'disk-ready' })
+      else if (options.readOnly !== true || run.torrent.seeding) run.hear({ kind: 'disk-ready' })
     },
     proven: () => run?.proven(),
     buffers: (pieces) => hear({ kind: 'buffers', pieces }),
@@ -405,6 +413,7 @@ export async function openRun(options: RunOptions, common: Common): Promise<Torr
   const store = await openStore(contents, folder, common.disk, on, { ...options, ...roots })
   run = new TorrentRun({ ...options, ...roots }, common, store)
   for (const event of early) run.hear(event)
+  if (!run.torrent.seeding) holdStill()
   for (const [piece, blocks] of store.partial) run.hear({ kind: 'partial', piece, blocks })
   try {
     if (options.wanted) await run.want(options.wanted)

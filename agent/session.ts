@@ -46,6 +46,7 @@ export type AddOptions = {
   /** Its files are there, as whoever made it knows. */
   readonly whole: boolean
   readonly names?: Kept['names'] & {}
+  readonly origin?: Kept['origin']
 }
 
 /** Begins at once, as its file says. */
@@ -124,7 +125,7 @@ export class Session {
     }
     if (this.entries.size >= TORRENTS_MOST)
       throw new Refusal('busy', `there are ${TORRENTS_MOST} torrents: remove some first`)
-    const { folder, untilMetadata, sequential, whole } = options
+    const { folder, untilMetadata, sequential, whole, origin = null } = options
     // Who wants the list of files first has it already.
     const paused = options.paused || (untilMetadata && file !== null)
     const names = options.names ?? (file === null ? {} : this.namesIn(folder, file.contents))
@@ -132,7 +133,7 @@ export class Session {
       ...NOTHING_SAID,
       ...{ infoHash, infoHashV2: infoHashV2?.toHex() ?? null, name: name || infoHash, link },
       ...{ tiers, webSeeds, trackers: options.trackers, addedAt: this.shared.now() },
-      ...{ folder, paused, untilMetadata, sequential, whole, names, labels: options.labels },
+      ...{ folder, paused, untilMetadata, sequential, whole, origin, names, labels: options.labels },
     }
     const entry = new Entry(kept, file?.contents ?? null, this.shared)
     // Before the first wait: the same command by two ways is one torrent.
