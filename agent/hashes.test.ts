@@ -1,13 +1,16 @@
 // Of two peers that send the blocks of one piece, its tree names the one that lies, before the piece is
-// right.
+// right. A connection for a hybrid torrent is upgraded where both can.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { swarmHashes } from '@skep/wire/metainfo.ts'
+import { decodeHandshake, encodeHandshake, HANDSHAKE_BYTES } from '@skep/wire/peer-wire.ts'
 import { Disk } from './disk/disk.ts'
 import { makeTorrent } from './making/make.ts'
 import { openPeers, type Peers } from './peers.ts'
@@ -65,3 +68,23 @@ for (const version of ['v2', 'hybrid'] as const)
     assert(heard.includes('right-sums') || heard.includes('bad-hashes'), 'hashes of blocks were asked for')
     assert.equal(run.torrent.counts.banned, 1)
   })
+
+test('who dials for version 1 of a hybrid torrent and offers version 2 is answered with that', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-hashes-'))
+  const peers = await agent(t)
+  t.after(() => rmSync(folder, { recursive: true, force: true }))
+  writeFileSync(join(folder, 'file'), 'a')
+  const made = await makeTorrent({ path: join(folder, 'file'), version: 'hybrid', hashing: peers.hashing })
+  assert(made.ok)
+  const infoHashes = swarmHashes(made.metainfo)
+  await peers.open({ infoHashes, contents: made.metainfo, folder, whole: true, on: { complete() {} } })
+  for (const v2 of [false, true]) {
+    const socket = connect(peers.port, '127.0.0.1')
+    const flags = { dht: false, fast: false, extended: false, v2 }
+    socket.write(encodeHandshake({ infoHash: infoHashes[0]!, peerId: randomBytes(20), ...flags }))
+    const [bytes] = await once(socket, 'data')
+    socket.destroy()
+    const answered = decodeHandshake(bytes.subarray(0, HANDSHAKE_BYTES))!.infoHash
+    assert.equal(Buffer.compare(answered, infoHashes[Number(v2)]!), 0)
+  }
+})

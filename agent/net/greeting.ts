@@ -19,7 +19,10 @@ export type Met<T> = {
   failed(reason: string, hungUp: boolean): void
 }
 
-export class Greeting<T> implements Hearer {
+/** Of a hybrid torrent two, that of version 2 last. */
+type Named = { readonly infoHashes: readonly Uint8Array[] }
+
+export class Greeting<T extends Named> implements Hearer {
   private readonly messenger: Messenger
   private readonly torrents: Met<T>
   private readonly start = Buffer.allocUnsafe(HANDSHAKE_BYTES)
@@ -51,8 +54,10 @@ export class Greeting<T> implements Hearer {
     else if (Buffer.compare(said.peerId, mine.handshake.peerId) === 0) this.end('it is ourselves')
     else {
       this.over = true
-      if (this.messenger.incoming)
-        this.messenger.write(encodeHandshake({ ...mine.handshake, infoHash: said.infoHash }))
+      // The upgrade of BEP 52. It is no must there, but libtorrent hangs up without it where a tracker has
+      // named us in the swarm of version 2 since it dialled.
+      const infoHash = said.v2 ? mine.torrent.infoHashes.at(-1)! : said.infoHash
+      if (this.messenger.incoming) this.messenger.write(encodeHandshake({ ...mine.handshake, infoHash }))
       this.torrents.met(this.messenger, said, mine.torrent)
       if (end < to) this.messenger.hears.bytes(bytes, end, to)
     }

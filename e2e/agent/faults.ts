@@ -41,7 +41,11 @@ const killed: Scenario = {
     await first.program.stop()
     const again = await scene.agent('leecher', 1)
     await scene.downloaded(again, shared)
-    const twice = (await rowOf(seeder)).uploadedBytes - BYTES
+    // Its row is a moment behind.
+    const twice = await until('the seeder has counted it all', HALF_MS, async () => {
+      const { uploadedBytes, peers } = await rowOf(seeder)
+      return uploadedBytes >= BYTES && peers === 0 ? uploadedBytes - BYTES : undefined
+    })
     const said = `killed at ${(100 * half).toFixed(0)} %, ${(twice / 1e6).toFixed(1)} of ${BYTES / 1e6} MB sent twice`
     if (twice > TWICE_MOST * BYTES + FLIGHT_BYTES) throw new Error(said)
     return said

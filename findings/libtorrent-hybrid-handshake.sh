@@ -1,0 +1,77 @@
+#!/usr/bin/env bash
+# libtorrent 2.1.1 (PyPI): with a hybrid torrent (BEP 52) it hangs up on a peer that answers its handshake with the very same info-hash.
+#
+# Expected: who is dialled with the hash of version 1 may answer with that of version 2, and need not: BEP 52 leaves the upgrade to it.
+# Seen (2026-12-25): libtorrent announces both hashes. Where the tracker's answer for version 2 names the same peer between
+# libtorrent's handshake and the peer's, the hash that libtorrent has just sent is "invalid info-hash" to it. An answer with the hash
+# of version 2 is taken at any time. With one seeder and a quick tracker, a download then stands still now and then.
+set -euo pipefail
+command -v python3 >/dev/null || { echo "cannot run: no python3"; exit 77; }
+dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
+python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
+  { echo "cannot run: pip install failed"; exit 77; }
+cat >look.py <<'PY'
+import os
+import socket
+import sys
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import quote_from_bytes, unquote_to_bytes
+
+import libtorrent as lt
+
+
+def outcome(upgrade):
+    v1, v2 = os.urandom(20), os.urandom(32)
+    listener = socket.create_server(("127.0.0.1", 0))
+    listener.settimeout(20)
+    peers = socket.inet_aton("127.0.0.1") + listener.getsockname()[1].to_bytes(2, "big")
+    greeted = threading.Event()
+
+    class Tracker(BaseHTTPRequestHandler):
+        def do_GET(self):
+            if v1 not in unquote_to_bytes(self.path):
+                greeted.wait(20)
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(lt.bencode({"interval": 1800, "peers": peers}))
+
+        def log_message(self, *_):
+            pass
+
+    tracker = ThreadingHTTPServer(("127.0.0.1", 0), Tracker)
+    tracker.handle_error = lambda *_: None  # Nobody waits for the answer to a goodbye.
+    threading.Thread(target=tracker.serve_forever, daemon=True).start()
+    off = ["enable_dht", "enable_lsd", "enable_upnp", "enable_natpmp", "enable_outgoing_utp"]
+    settings = {"listen_interfaces": "127.0.0.1:0", "out_enc_policy": 2, "alert_mask": 0x7FFFFFFF}
+    session = lt.session({**settings, **dict.fromkeys(off, False)})
+    url = quote_from_bytes(f"http://127.0.0.1:{tracker.server_port}/announce".encode())
+    wish = lt.parse_magnet_uri(f"magnet:?xt=urn:btih:{v1.hex()}&xt=urn:btmh:1220{v2.hex()}&tr={url}")
+    wish.save_path = "."
+    session.add_torrent(wish)
+    peer, _ = listener.accept()
+    said = peer.recv(68, socket.MSG_WAITALL)
+    assert said[28:48] == v1 and said[27] & 0x10, "it dials for version 1, and offers version 2"
+    greeted.set()
+    replies, until = 0, time.time() + 5
+    while time.time() < until:
+        session.wait_for_alert(100)
+        for alert in session.pop_alerts():
+            if alert.what() == "peer_disconnected":
+                return alert.message().split("]: ")[-1]
+            replies += alert.what() == "tracker_reply"
+            if alert.what() == "tracker_reply" and replies == 2:
+                peer.sendall(said[:28] + (v2[:20] if upgrade else v1) + b"-XX0001-" + os.urandom(12))
+    return "stays connected" if replies == 2 else "the tracker was not asked twice"
+
+
+same, upgraded = outcome(False), outcome(True)
+print("answered with the same hash:", same)
+print("answered with version 2's:  ", upgraded)
+as_described = "invalid info-hash" in same and upgraded == "stays connected"
+if not as_described:
+    print("This is no longer what was seen.")
+sys.exit(0 if as_described else 1)
+PY
+PYTHONPATH=packages python3 look.py
