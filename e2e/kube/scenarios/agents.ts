@@ -40,7 +40,7 @@ const ready = (world: World): Promise<void> =>
 const seeds = (world: World, pod: string): Promise<void> =>
   waitFor(`${pod} seeds`, 120, async () => {
     const [torrent] = await agent<{ state: string; progress: number; peers: number }[]>(world, pod, 'list')
-    return torrent?.state === 'seeding' ? undefined : JSON.stringify(torrent)
+    return torrent?.state === 'seeding' ? undefined : JSON.stringify(torrent ?? 'no torrent')
   })
 
 const sum = (world: World, pod: string): Promise<string> =>
