@@ -80,8 +80,8 @@ for (const late of [false, true])
       assert.equal((await asked.ended).code, 0, asked.text())
       top = asked.text()
     }
-    for (let swarms = ''; !swarms.includes('"a.txt"'); ) {
-      const asked = skep(t, ['swarms', 'list', '--json', `--data-dir=${dataDir}`, `--http=127.0.0.1:${http}`])
+    for (let swarms = ''; !swarms.includes('a.txt'); ) {
+      const asked = skep(t, ['swarms', 'list', `--data-dir=${dataDir}`, `--http=127.0.0.1:${http}`])
       assert.equal((await asked.ended).code, 0, asked.text())
       swarms = asked.text()
     }
