@@ -212,7 +212,7 @@ export class Air {
         break
       case 'refused':
         // Who is not let in has no connection, and what was begun over it has ended.
-        this.streams.broken(sent.sender.id)
+        this.streams.refused(sent.sender.id)
         if (sent.nonce === this.pen.self.life?.nonce) this.behind.refused(sent.sender.id, sent.refusal)
         break
       case 'question':

@@ -98,6 +98,12 @@ export class Streams {
     })
   }
 
+  /** A member does not let this one in. Where it was sending, it notices the end, as at a real connection. */
+  refused(member: number): void {
+    if (this.incoming.has(member)) this.o.unanswered(member)
+    this.broken(member)
+  }
+
   /** The connection with a member broke, in either direction. */
   broken(member: number): void {
     this.outgoing.get(member)?.broken('the connection broke')
