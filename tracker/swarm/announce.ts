@@ -11,7 +11,7 @@ import { type Family, sizeOf } from './family.ts'
 import * as layout from './layout.ts'
 import { OPEN, publicationKind, UNPUBLISHED } from './publications.ts'
 import { lock, type Store } from './store.ts'
-import { touchOf } from './table.ts'
+import { touchOf } from './touches.ts'
 import { tagOf } from './twins.ts'
 import { Windows } from './window.ts'
 

@@ -207,9 +207,14 @@ export class Apply {
           o += publicationWords(w[o]!)
         }
         this.events.part(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
-      } else unpackTouches(this.bytes, (at + PART_WORDS) * 4, end * 4, count, table)
+      } else unpackTouches(this.bytes, (at + PART_WORDS) * 4, end * 4, count, this.touches)
       at = end
     }
+  }
+
+  private readonly touches = (words: Int32Array, count: number): void => {
+    this.ahead.forTouches(words, count)
+    for (let i = 0; i < count; i++) this.table.touch(words[i]!)
   }
 
   /** `count` logged records from w[from] on; returns where the next one begins. */

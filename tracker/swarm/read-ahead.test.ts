@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { Announcer } from './announce.ts'
 import { bornTable } from './born.case.ts'
 import { compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './change.ts'
-import { limitsFor, T_SEEDERS } from './layout.ts'
+import { C_INDEX_OLD, limitsFor, T_SEEDERS } from './layout.ts'
 import { AHEAD_MOST, ReadAhead } from './read-ahead.ts'
 
 /** Peers share addresses, and those of one port differ in their first bytes alone. */
@@ -40,6 +40,20 @@ test('a batch finds the records that each of its announces would find', () => {
     [...ahead.guesses],
     asked.map((words) => store.torrent(words, WORD_HASH)),
   )
+})
+
+test('and those of an index that stands half way to its next level', () => {
+  const { store, apply } = tableOf([])
+  let count = 0
+  while (store.control[C_INDEX_OLD] === 0) apply.table.create(record(++count, 0), WORD_HASH)
+  const ahead = new ReadAhead(store)
+  const asked = Array.from({ length: AHEAD_MOST }, (_, n) => record(count + 1 - n, 0))
+  for (const [place, words] of asked.entries()) ahead.note(place, words, WORD_HASH, 11, words[0]!, 1)
+  ahead.forAnswers()
+  const records = asked.map((words) => store.torrent(words, WORD_HASH))
+  assert.ok(ahead.guesses.every((k, place) => k === -1 || k === records[place]))
+  // The old level is nearly full, so a few lie further than is looked.
+  assert.ok(ahead.guesses.filter((k) => k >= 0).length > AHEAD_MOST * 0.9)
 })
 
 test('a guess is not believed when its record is another torrent’s, or nobody’s', () => {

@@ -8,10 +8,12 @@ import * as sets from './family.ts'
 import * as layout from './layout.ts'
 import * as pages from './pages.ts'
 import type { Store } from './store.ts'
+import { TOUCH_IPV6, touchedUnit } from './touches.ts'
 
 const { IPV6, SEEDER } = change
 const { formOf, sizeOf, slotOf } = sets
-const { C_INDEX_LEVEL, E_TAGS, PAGE, RECORD, T_EXTENSION, T_FLAGS, T_LEECHERS, T_SEEDERS, TAGGED } = layout
+const { C_INDEX_LEVEL, C_INDEX_OLD, E_TAGS, PAGE, RECORD, TAGGED } = layout
+const { T_EXTENSION, T_FLAGS, T_LEECHERS, T_SEEDERS } = layout
 const { WHOLE } = pages
 
 /** Announces of one batch, a power of two. What more of them read would not stay in the cache. */
@@ -24,8 +26,9 @@ const LEAVES_MOST = 8
 const LINE_WORDS = 16
 
 // Nothing in these outlasts a batch, so a thread needs them once, and V8 compiles their addresses in.
-/** By place in the batch: the first word of the info_hash, and the rest of what `note` was told. */
+/** By place in the batch: the info_hash's first word, its hash, and the rest of what `note` was told. */
 const heads = new Int32Array(MOST)
+const hashes = new Int32Array(MOST)
 const addresses = new Int32Array(MOST)
 const kinds = new Int32Array(MOST)
 const marks = new Int32Array(MOST)
@@ -37,6 +40,8 @@ const records = new Int32Array(MOST)
 /** Places in directories, then the pages that they name; and how many units those have. */
 const leaves = new Int32Array(MOST * 2 * LEAVES_MOST)
 const sizes = new Int32Array(leaves.length)
+/** A word of each cache line that is to be read. A page has 12 lines; `listRun` writes a few more. */
+const lines = new Int32Array(leaves.length * 13 + 4)
 
 export class ReadAhead {
   declare private readonly store: Store
@@ -62,7 +67,7 @@ export class ReadAhead {
     addresses[place] = address | 0
     kinds[place] = word0 | 0
     marks[place] = mark | 0
-    slots[n] = this.store.hashOf(words, at)
+    slots[n] = hashes[place] = this.store.hashOf(words, at)
   }
 
   /** Those that were noted will be answered; their marks are their lots (`Windows.lot`). */
@@ -81,15 +86,30 @@ export class ReadAhead {
   private torrents(): number {
     const { count } = this
     this.count = 0
-    for (let probe = 0, n = count; probe < PROBES && n > 0; probe++) n = this.probe(n)
+    const { control } = this.store
+    this.search(count, control[C_INDEX_LEVEL]!)
+    // An index moves to its next level only while torrents come: it may stay half way for good.
+    const old = control[C_INDEX_OLD]!
+    if (old === 0) return count
+    let missed = 0
+    for (let j = 0; j < count; j++) {
+      const place = noted[j]!
+      open[missed] = place
+      slots[missed] = hashes[place]!
+      missed += this.guesses[place]! >>> 31
+    }
+    this.search(missed, old)
     return count
   }
 
+  private search(count: number, level: number): void {
+    for (let probe = 0, n = count; probe < PROBES && n > 0; probe++) n = this.probe(n, 1 << level)
+  }
+
   /** One slot for each of n open places; returns how many stay open. No branch waits for a load. */
-  private probe(n: number): number {
+  private probe(n: number, base: number): number {
     const { guesses } = this
-    const { index, torrents: T, control } = this.store
-    const base = 1 << control[C_INDEX_LEVEL]!
+    const { index, torrents: T } = this.store
     for (let j = 0; j < n; j++) records[j] = (index[base | (slots[j]! & (base - 1))]! - 1) * RECORD
     let sum = 0
     for (let j = 0; j < n; j++) {
@@ -113,10 +133,20 @@ export class ReadAhead {
     return left
   }
 
+  /** `count` words of `touchOf` will be applied; those of IPv6 are not read. */
+  forTouches(words: Int32Array, count: number): void {
+    const { peers4 } = this.store
+    for (let i = 0; i < count; i++) {
+      const word = words[i]!
+      lines[i] = (word & TOUCH_IPV6) === 0 ? touchedUnit(peers4, word) * 3 + 1 : 0
+    }
+    this.sum = readLines(peers4.words, count)
+  }
+
   private peers(n: number, changes: boolean): void {
     const { torrents: T, peers4, hashing } = this.store
     let count = 0
-    let sum = 0
+    let listed = 0
     for (let j = 0; j < n; j++) {
       const place = noted[j]!
       const k = this.guesses[place]!
@@ -129,7 +159,7 @@ export class ReadAhead {
         const root = T[at]!
         const word = T[at + 1]!
         const depth = formOf(word) - 32
-        if (formOf(word) <= WHOLE) sum ^= readRun(peers4.words, root * 3, Math.min(sizeOf(word), PAGE) * 3)
+        if (formOf(word) <= WHOLE) listed = listRun(listed, root * 3, sizeOf(word), 3)
         else if (changes && (T[k + T_FLAGS]! & TAGGED) === 0)
           // Without an index a tag is looked for in all of them.
           for (let slot = Math.min(1 << depth, LEAVES_MOST) - 1; slot >= 0; slot--)
@@ -142,7 +172,7 @@ export class ReadAhead {
         }
       }
     }
-    this.sum = sum ^ readLeaves(peers4, count)
+    this.sum = readLines(peers4.words, listLeaves(listed, peers4, count))
   }
 
   private tags(n: number): void {
@@ -156,24 +186,43 @@ export class ReadAhead {
       if (depth >= 0)
         leaves[count++] = store.extensions[at]! + slotOf(store.hashing.words(marks, noted[j]!, 1), depth)
     }
-    this.sum = readLeaves(store.tags, count)
+    this.sum = readLines(store.tags.words, listLeaves(0, store.tags, count))
   }
 }
 
-function readLeaves({ directory, pages, words, stride }: sets.Family, count: number): number {
+/** These take how many `lines` there are, and return how many there are then. */
+function listLeaves(listed: number, { directory, pages, stride }: sets.Family, count: number): number {
   const unitWords = stride >> 1
   for (let i = 0; i < count; i++) leaves[i] = directory.words[leaves[i]!]!
   for (let i = 0; i < count; i++) sizes[i] = pages.count(leaves[i]!)
-  let sum = 0
-  for (let i = 0; i < count; i++) sum ^= readRun(words, leaves[i]! * PAGE * unitWords, sizes[i]! * unitWords)
-  return sum
+  let n = listed
+  for (let i = 0; i < count; i++)
+    n = listRun(n, Math.imul(leaves[i]!, PAGE * unitWords), sizes[i]!, unitWords)
+  return n
 }
 
-/** A word of each cache line, and the one behind: the next peer goes there. */
-function readRun(words: Int32Array, from: number, length: number): number {
-  const end = from + length
-  if (end >= words.length) return 0
-  let sum = words[end]!
-  for (let q = from; q < end; q += LINE_WORDS) sum ^= words[q]!
+/** Four at a time, so that most runs take one turn; and the word behind them: the next peer goes there. */
+function listRun(listed: number, from: number, units: number, unitWords: number): number {
+  const length = Math.min(units, PAGE) * unitWords
+  const end = listed + ((length + LINE_WORDS - 1) >> 4)
+  let n = listed
+  let q = from
+  do {
+    lines[n] = q
+    lines[n + 1] = q + LINE_WORDS
+    lines[n + 2] = q + 2 * LINE_WORDS
+    lines[n + 3] = q + 3 * LINE_WORDS
+    n += 4
+    q += 4 * LINE_WORDS
+  } while (n < end)
+  lines[end] = from + length
+  return end + 1
+}
+
+/** Nothing but loads: a processor looks only some hundred instructions past the first one that waits. */
+function readLines(words: Int32Array, listed: number): number {
+  const last = (words.length - 1) | 0
+  let sum = 0
+  for (let i = 0; i < listed; i++) sum ^= words[Math.min(lines[i]! & 0x7fffffff, last)]!
   return sum
 }

@@ -15,6 +15,7 @@ import * as layout from './layout.ts'
 import { freePublication, isByToken, mayPublish, writePublication } from './publications.ts'
 import { bufferNumber, lock, type Store } from './store.ts'
 import { insertIndex, removeIndex } from './torrent-index.ts'
+import { TOUCH_IPV6, touchedUnit, touchOf } from './touches.ts'
 import { type Found, findTagged, forgetTag, rememberTag, tagOf } from './twins.ts'
 import { clearWeb, hasWeb, leavesFor, putWeb, removeWeb } from './web-peers.ts'
 
@@ -51,8 +52,6 @@ const EMPTY_KEPT_MS = 86_400_000
  * port and changes its address; and a moved client's goodbye from its new place ends it.
  */
 const MOVES_BY_ADDRESS = 2
-
-const TOUCH_IPV6 = 1 << 25
 
 const T_BUFFER = bufferNumber('torrents')
 
@@ -303,7 +302,7 @@ export class Table {
    */
   touch(word: number): void {
     const family = (word & TOUCH_IPV6) !== 0 ? this.store.peers6 : this.store.peers4
-    const unit = (word & (TOUCH_IPV6 - 1)) | (((word >>> 26) & family.highUnits) << 25)
+    const unit = touchedUnit(family, word)
     if (unit >= family.pages.top * 64 || touchOf(family, unit) !== word) {
       this.store.count('stale_touches')
       return
@@ -452,18 +451,4 @@ const sameAddress = (family: Family, unit: number): boolean => {
   const q = unit * family.stride
   for (let i = family.keyLength - 2; i >= 0; i--) if (family.units[q + i] !== family.key[i]) return false
   return true
-}
-
-/**
- * The word that says "still here" of a unit: its number (bits 0-24), its family (bit 25), and six bits of its
- * address, which tell that the unit has another peer by now. In a family of more than 2^25 units the lowest
- * of those six are the rest of the number.
- */
-export function touchOf(family: Family, unit: number): number {
-  const u = family.units
-  const q = unit * family.stride
-  const n = family.keyLength
-  const check = Math.imul(u[q]! ^ (u[q + n - 2]! << 3) ^ (u[q + n - 1]! << 1), 0x9e3779b1) >>> 26
-  const high = (check & ~family.highUnits) | (unit >>> 25)
-  return (unit & (TOUCH_IPV6 - 1)) | (n === 3 ? 0 : TOUCH_IPV6) | (high << 26)
 }

@@ -15,7 +15,7 @@ const pack = (words: readonly number[]): Uint8Array => {
 }
 const unpack = (bytes: Uint8Array, count: number): number[] => {
   const words: number[] = []
-  unpackTouches(bytes, 0, bytes.length, count, { touch: (word) => void words.push(word) })
+  unpackTouches(bytes, 0, bytes.length, count, (some, n) => void words.push(...some.subarray(0, n)))
   return words
 }
 const ordered = (words: readonly number[]): number[] => [...words].sort((a, b) => a - b)

@@ -8,7 +8,7 @@ import { sizeOf } from './family.ts'
 import { homeOf } from './homes.ts'
 import { BUCKET_MS, C_BUCKET, E_WEB_LEECHERS } from './layout.ts'
 import type { Store } from './store.ts'
-import { touchOf } from './table.ts'
+import { touchOf } from './touches.ts'
 import { firstBytesOf, homesOf, isOther, webSetAt } from './web-peers.ts'
 
 /** Browsers named by one answer, at the most. */
