@@ -16,6 +16,7 @@ import { Securing, TLS_FIRST } from '@skep/cli/securing.ts'
 import { RELAYED_HEADER } from '@skep/wire/relaying.ts'
 import { KnownNetworks, Strangers } from '../replica/transport/strangers.ts'
 import { monotonicMs } from '../threads/state.ts'
+import { Sweeper } from '../threads/sweeper.ts'
 import { ASKER, type Asker, type Audited, admitting, auditing } from './audit.ts'
 import { judge, type Refusal } from './guard.ts'
 import type { Shown, Tokens } from './tokens.ts'
@@ -161,7 +162,7 @@ class Entrance {
   private readonly http2 = createHttp2({ settings: { maxConcurrentStreams: 64 } }, (request, response) =>
     this.asked(this.visitors.get(request.stream.session!), request, response),
   )
-  private readonly looking = setInterval(() => this.look(), TOKENS_MS)
+  private readonly looking = new Sweeper(TOKENS_MS, () => this.look())
 
   constructor(options: ControlServerOptions) {
     this.options = options
@@ -176,11 +177,10 @@ class Entrance {
       requestGate: admitting(options.audit),
       interceptors: [auditing(options.audit)],
     })
-    this.looking.unref()
   }
 
   stop(): Promise<void> {
-    clearInterval(this.looking)
+    this.looking.stop()
     return new Promise((resolve) => {
       this.server.close(() => resolve())
       for (const { socket } of this.visitors.values()) socket.destroy()
@@ -316,6 +316,7 @@ class Entrance {
     }
     visitor.shown.set(Buffer.from(shown.digest).toString('base64'), shown)
     this.strangers.left(visitor)
+    this.looking.wake()
     this.proven.add(visitor)
     return true
   }
@@ -368,7 +369,7 @@ class Entrance {
    * Ends what was opened by a token that counts no more. A connection that asks nothing at the moment opens
    * nothing, and its client may be about to ask with the next token.
    */
-  private look(): void {
+  private look(): boolean {
     const { tokens } = this.options
     for (const { shown, socket, requests } of this.proven)
       for (const [digest, each] of shown)
@@ -376,6 +377,7 @@ class Entrance {
           shown.delete(digest)
           if (requests > 0) socket.destroy()
         }
+    return this.proven.size > 0
   }
 }
 

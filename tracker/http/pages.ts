@@ -85,3 +85,14 @@ export async function pageOf(
     }
   }
 }
+
+/** Whoever asks while it is being made gets the same: a page is made once, however many want it. */
+export function together<T>(make: () => Promise<T>): () => Promise<T> {
+  let making: Promise<T> | null = null
+  return () => {
+    making ??= make().finally(() => {
+      making = null
+    })
+    return making
+  }
+}

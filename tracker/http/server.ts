@@ -9,6 +9,7 @@ import { DeniedNetworks } from '../swarm/networks.ts'
 import { Store } from '../swarm/store.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import { Control, monotonicMs } from '../threads/state.ts'
+import { Sweeper } from '../threads/sweeper.ts'
 import { type Asker, parseAddress, TrustedNetworks } from './address.ts'
 import { Calls, type CallsOptions } from './calls.ts'
 import { Connection } from './connection.ts'
@@ -21,6 +22,7 @@ import { introduced } from './introduced.ts'
 import { Listeners } from './listeners.ts'
 import type { ConnectionOwner, GeneralAnswer, Other, Turner } from './owner.ts'
 import type { PageSources } from './pages.ts'
+import { together } from './pages.ts'
 import { PlainRequest } from './plain.ts'
 import { type Publish, Publisher } from './publisher.ts'
 import { httpResponse } from './reply.ts'
@@ -139,7 +141,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private heldBytes = 0
   private crowd = 0
   private fail!: (error: Error) => void
-  private sweeper: NodeJS.Timeout | undefined
+  private sweeper: Sweeper | undefined
   private sweptMs = 0
   private readonly denied: DeniedNetworks
   private turning = false
@@ -170,8 +172,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     const onError = options.onError ?? (() => {})
     const pages = {
       ...options,
-      stats: once(async () => options.stats()),
-      metricsText: once(options.metricsText),
+      stats: together(async () => options.stats()),
+      metricsText: together(options.metricsText),
     }
     this.generalOptions = { tracker, counts, pages, onError }
   }
@@ -199,7 +201,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   async listen(): Promise<void> {
     await this.calls.warmUp()
     await this.listeners.open((error) => this.fail(error))
-    this.sweeper = setInterval(() => this.sweep(), SWEEP_MS)
+    this.sweeper = new Sweeper(SWEEP_MS, () => this.sweep())
   }
 
   private connected(socket: Socket): void {
@@ -212,6 +214,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       return
     }
     this.counts.connections++
+    this.sweeper?.wake()
     if (trusted) this.introduce(socket, asker)
     else this.enter(socket, asker, false)
   }
@@ -443,11 +446,15 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     return this.tracker.hasRetries
   }
 
-  private sweep(): void {
+  private sweep(): boolean {
     const now = monotonicMs()
     this.tracker.sweep(now)
     if (this.tracker.pending.unpublished) this.worked()
-    if (now - this.sweptMs < 1000) return
+    if (now - this.sweptMs >= 1000) this.sweepConnections(now)
+    return this.connections.size + this.tracker.pending.size + this.tracker.waitingNow > 0
+  }
+
+  private sweepConnections(now: number): void {
     this.sweptMs = now
     this.denied.refresh()
     const scarce = this.connections.size * 100 > this.options.maxConnections * SCARCE_PERCENT
@@ -475,7 +482,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     const until = monotonicMs() + this.options.parkForMs + 4 * SWEEP_MS
     while ((this.tracker.pending.size > 0 || this.calls.now > 0) && monotonicMs() < until)
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
-    clearInterval(this.sweeper)
+    this.sweeper?.stop()
     // Answers just written get a turn to leave.
     await new Promise((resolve) => setImmediate(resolve))
     for (const connection of this.connections) connection.farewell()
@@ -484,16 +491,5 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
     for (const connection of this.connections) connection.close()
     await new Promise((resolve) => setImmediate(resolve))
-  }
-}
-
-/** Whoever asks while it is being made gets the same: a page is made once, however many want it. */
-function once<T>(make: () => Promise<T>): () => Promise<T> {
-  let making: Promise<T> | null = null
-  return () => {
-    making ??= make().finally(() => {
-      making = null
-    })
-    return making
   }
 }

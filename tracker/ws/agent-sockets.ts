@@ -84,6 +84,11 @@ export class AgentSockets {
     return this.lines.size
   }
 
+  /** Sockets, also of those who have not said yet who they are. */
+  get size(): number {
+    return this.guests.size
+  }
+
   get pagesNow(): number {
     return this.pages
   }

@@ -10,6 +10,7 @@ import { Store } from '../swarm/store.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import type { FromMembers, ToMember } from '../threads/relay.ts'
 import { Control, monotonicMs } from '../threads/state.ts'
+import { Sweeper } from '../threads/sweeper.ts'
 import { isCall } from './agent-calls.ts'
 import { AgentGate, type RelayedAgents } from './agent-gate.ts'
 import { AgentSockets } from './agent-sockets.ts'
@@ -66,7 +67,8 @@ class FrontEnd implements WebFrontEnd {
   private readonly agents: AgentSockets
   private readonly relays: MessagePort
   private readonly parkForMs: number
-  private readonly timers: readonly NodeJS.Timeout[]
+  private readonly sweeper: Sweeper
+  private readonly tending: NodeJS.Timeout
   private working = false
 
   constructor(options: WebOptions, self: { readonly id: number; readonly incarnation: number }) {
@@ -109,27 +111,27 @@ class FrontEnd implements WebFrontEnd {
       } else if (told.kind === 'relay' && isCall(told.body)) this.agents.calls.relayed(told.from, told.body)
       else if (told.kind === 'relay') this.tracker.relayed(told.body)
     })
-    this.timers = [
-      setInterval(() => this.sweep(), SWEEP_MS),
-      setInterval(() => {
-        this.tracker.tend(monotonicMs())
-        this.worked()
-      }, TEND_MS),
-    ]
+    this.sweeper = new Sweeper(SWEEP_MS, () => this.sweep())
+    this.tending = setInterval(() => {
+      this.tracker.tend(monotonicMs())
+      this.worked()
+    }, TEND_MS)
   }
 
   readonly take: WebFrontEnd['take'] = (socket, handshake, rest, share) => {
     const { sockets, agents } = this
+    this.sweeper.wake()
     const taker = handshake.path.endsWith(RELAY_PATH) ? agents : sockets
     taker.take(socket, handshake, rest, share)
   }
 
-  private sweep(): void {
+  private sweep(): boolean {
     const nowMs = monotonicMs()
     this.sockets.sweep(nowMs)
     this.agents.sweep(nowMs)
     this.tracker.sweep(nowMs)
     this.worked()
+    return this.sockets.size + this.agents.size + this.roll.size + this.tracker.pending.size > 0
   }
 
   /** The changes of one turn of the event loop are published together. */
@@ -173,7 +175,8 @@ class FrontEnd implements WebFrontEnd {
     await this.sockets.stop('this replica of the tracker stops; others go on')
     while (this.tracker.pending.size > 0 && monotonicMs() < until)
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
-    for (const timer of this.timers) clearInterval(timer)
+    this.sweeper.stop()
+    clearInterval(this.tending)
     this.agents.end()
     this.relays.close()
   }
