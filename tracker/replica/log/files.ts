@@ -8,10 +8,11 @@
 // Refuses: a directory of another format or store, and one that has lost its format file.
 
 import { closeSync, openSync, readFileSync, readSync, writeSync } from 'node:fs'
-import { type FileHandle, mkdir, open, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { mkdir, open, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
+import { readBulk, writeBulk } from './bulk-file.ts'
 import type { BlobWriter, KeyValue, LogDisk } from './disk.ts'
 import { MARK_SLOT_BYTES } from './disk.ts'
 import { LogDamaged, LogFormat, LogLocked } from './log.ts'
@@ -19,13 +20,6 @@ import { FORMAT } from './record.ts'
 
 /** Opens the key-value store of a directory; `locked` makes the error for one that another process has. */
 export type OpenKeyValue = (dir: string, locked: (cause: unknown) => LogLocked) => Promise<KeyValue>
-
-/**
- * Snapshot bytes after which what was written so far is synced: many small flushes instead of one that stalls
- * the log.
- */
-const SYNC_EVERY_BYTES = 8 * 1024 * 1024
-const READ_PIECE_BYTES = 1024 * 1024
 
 /** `storeName`: names the store in the format file, so that one store is never opened as another. */
 export const fileDisk = (dir: string, storeName: string, openKeyValue: OpenKeyValue): LogDisk =>
@@ -105,43 +99,23 @@ class FileDisk implements LogDisk {
   async createBlob(name: string): Promise<BlobWriter> {
     const dir = join(this.place, 'snapshots')
     const part = join(dir, `${name}.part`)
-    const file = await open(part, 'w')
-    let unsynced = 0
-    // One flush under way while the next pieces are written: whoever writes waits for the one before it at
-    // most.
-    let syncing: Promise<void> = Promise.resolve()
-    const abort = async (): Promise<void> => {
-      await syncing.catch(() => {})
-      await file.close().catch(() => {})
-      await rm(part, { force: true })
-    }
+    const file = await writeBulk(part)
     return {
-      async write(parts) {
-        let bytes = 0
-        for (const p of parts) bytes += p.byteLength
-        const { bytesWritten } = await file.writev(parts)
-        if (bytesWritten < bytes) await writeRest(file, parts, bytesWritten)
-        unsynced += bytes
-        if (unsynced < SYNC_EVERY_BYTES) return
-        unsynced = 0
-        await syncing
-        syncing = file.datasync()
-        syncing.catch(() => {})
-      },
+      write: (parts) => file.write(parts),
       async finish() {
-        await syncing
-        await file.sync()
-        await file.close()
+        await file.finish()
         await rename(part, join(dir, name))
         await syncFile(dir)
       },
-      abort,
+      async abort() {
+        await file.abort()
+        await rm(part, { force: true })
+      },
     }
   }
 
-  async readBlob(name: string): Promise<AsyncIterable<Uint8Array> | null> {
-    const file = await open(join(this.place, 'snapshots', name), 'r').catch(absent)
-    return file === null ? null : piecesOf(file)
+  readBlob(name: string): Promise<AsyncIterable<Uint8Array> | null> {
+    return readBulk(join(this.place, 'snapshots', name)).catch(absent)
   }
 
   async listBlobs(): Promise<string[]> {
@@ -169,30 +143,6 @@ class FileDisk implements LogDisk {
   async destroy(): Promise<void> {
     for (const name of ['store', 'snapshots', 'mark', 'owner', 'FORMAT'])
       await rm(join(this.place, name), { recursive: true, force: true })
-  }
-}
-
-/** One buffer for all: memory that is new costs more than the bytes that are read into it. */
-async function* piecesOf(file: FileHandle): AsyncGenerator<Uint8Array> {
-  const buffer = Buffer.allocUnsafeSlow(READ_PIECE_BYTES)
-  try {
-    for (;;) {
-      const { bytesRead } = await file.read(buffer, 0, buffer.length)
-      if (bytesRead === 0) return
-      yield buffer.subarray(0, bytesRead)
-    }
-  } finally {
-    await file.close()
-  }
-}
-
-/** What a write left over: it may stop anywhere when space runs out, and then the next one says so. */
-const writeRest = async (file: FileHandle, parts: readonly Uint8Array[], written: number): Promise<void> => {
-  let before = 0
-  for (const p of parts) {
-    for (let at = Math.max(0, written - before); at < p.byteLength; )
-      at += (await file.write(p, at)).bytesWritten
-    before += p.byteLength
   }
 }
 

@@ -7,6 +7,9 @@ import { checkHeader, type Frame, type FrameFault, HEADER_BYTES, newFrame, readH
 /** A buffer for torn frames above this is given back after use, bytes. */
 const KEEP_BYTES = 1024 * 1024
 const FIRST_BYTES = 4096
+/** A full record of TLS (RFC 8446, section 5.1): what is long comes in pieces of this size. */
+const RECORD_BYTES = 16 * 1024
+const NOTHING = new Uint8Array(0)
 
 export class FrameDecoder {
   /** Longest body taken from now on, bytes; a stranger's is shorter than a member's. */
@@ -14,9 +17,11 @@ export class FrameDecoder {
   /** Why nothing more is decoded. */
   fault: FrameFault | null = null
   private readonly frame = newFrame()
-  private piece: Uint8Array = new Uint8Array(0)
+  private piece: Uint8Array = NOTHING
   private view = new DataView(this.piece.buffer)
   private at = 0
+  /** A frame was read in place: somebody may have a view of the piece. */
+  private lent = false
   /** The torn frame: `held` of `need` bytes are there. */
   private hold = new Uint8Array(FIRST_BYTES)
   private held = 0
@@ -33,6 +38,18 @@ export class FrameDecoder {
     this.piece = piece
     this.view = new DataView(piece.buffer, piece.byteOffset, piece.byteLength)
     this.at = 0
+    this.lent = false
+  }
+
+  /**
+   * For who owns the pieces: frees the last one at once, if it is long, has a buffer of its own and was all
+   * copied. Left to the garbage collector, the pieces of a state transfer cost more than decrypting them.
+   */
+  free(): void {
+    const { buffer, length } = this.piece
+    if (this.lent || this.at < length || length < RECORD_BYTES || length < buffer.byteLength) return
+    this.push(NOTHING)
+    if (buffer instanceof ArrayBuffer) buffer.transfer(0)
   }
 
   /**
@@ -49,6 +66,7 @@ export class FrameDecoder {
       if (left >= HEADER_BYTES + body) {
         const from = this.at
         this.at += HEADER_BYTES + body
+        this.lent = true
         return this.read(this.piece, this.view, from, body)
       }
     }
@@ -89,7 +107,7 @@ export class FrameDecoder {
 
   private refuse(fault: FrameFault): null {
     this.fault = fault
-    this.piece = new Uint8Array(0)
+    this.piece = NOTHING
     this.at = 0
     return null
   }

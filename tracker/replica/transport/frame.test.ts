@@ -122,6 +122,32 @@ test('frames come out as they went in, however the stream is cut', () => {
   )
 })
 
+test('a long piece is freed once it is copied, and never under a frame or a neighbour', () => {
+  const RECORD = 16 * 1024
+  const [one] = fc.sample(sample, { seed: 1, numRuns: 1 })
+  const frameOf = (bytes: number) => encode({ ...one!, body: new Uint8Array(bytes - HEADER_BYTES).fill(7) })
+  const long = frameOf(3 * RECORD)
+  const own = (bytes: Uint8Array) => Uint8Array.from(bytes)
+  const pieces = [
+    own(long.subarray(0, RECORD)),
+    long.subarray(RECORD, 2 * RECORD),
+    own(long.subarray(2 * RECORD)),
+    own(frameOf(RECORD)),
+  ]
+  const decoder = new FrameDecoder(MAX_FRAME_BYTES)
+  const sevens = pieces.map((piece) => {
+    decoder.push(piece)
+    const frame = decoder.next()
+    decoder.free()
+    return frame?.body.filter((byte) => byte === 7).length
+  })
+  assert.deepEqual(sevens, [undefined, undefined, 3 * RECORD - HEADER_BYTES, RECORD - HEADER_BYTES])
+  assert.deepEqual(
+    pieces.map((piece) => piece.length),
+    [0, RECORD, 0, RECORD],
+  )
+})
+
 test('the layout of a header is the documented one', () => {
   const bytes = encode({
     head: {

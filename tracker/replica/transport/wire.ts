@@ -150,6 +150,7 @@ export class Wire {
     if (this.finishing) return
     this.decoder.push(piece)
     this.drain()
+    this.decoder.free()
   }
 
   private drain(): void {

@@ -1,0 +1,47 @@
+// Files that go past the page cache hold the bytes that were written, at any length and on any file system.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { mkdtemp, readFile, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { PIECE_BYTES, readBulk, writeBulk } from './bulk-file.ts'
+
+const skip = process.platform !== 'linux' && 'needs the /proc and /dev of Linux'
+
+async function whole(path: string): Promise<Buffer> {
+  const pieces: Buffer[] = []
+  for await (const piece of await readBulk(path)) pieces.push(Buffer.from(piece))
+  return Buffer.concat(pieces)
+}
+
+test('a file has what was written and not a byte more, whatever its length', async (t) => {
+  const dir = await mkdtemp(join(tmpdir(), 'skep-bulk-'))
+  t.after(() => rm(dir, { recursive: true }))
+  const path = join(dir, 'file')
+  const all = randomBytes(9 * PIECE_BYTES + 5)
+  for (const length of [all.length, 2 * PIECE_BYTES, PIECE_BYTES + 1, PIECE_BYTES - 1, 4096, 1, 0]) {
+    const bytes = all.subarray(0, length)
+    const file = await writeBulk(path)
+    for (let at = 0; at < length; at += 700_001) {
+      const mine = Buffer.from(bytes.subarray(at, at + 700_001))
+      await file.write([mine.subarray(0, 8), mine.subarray(8)])
+      mine.fill(0)
+    }
+    await file.finish()
+    assert.ok(bytes.equals(await readFile(path)), `${length} bytes written`)
+    assert.ok(bytes.equals(await whole(path)), `${length} bytes read`)
+  }
+})
+
+test('a file system that refuses O_DIRECT is read the usual way', { skip }, async () => {
+  assert.deepEqual(await whole('/proc/version'), await readFile('/proc/version'))
+})
+
+test('a piece that could not be written fails the next write, and the end', { skip }, async () => {
+  const file = await writeBulk('/dev/full')
+  await assert.rejects(file.write([new Uint8Array(2 * PIECE_BYTES)]), { code: 'ENOSPC' })
+  await assert.rejects(file.finish(), { code: 'ENOSPC' })
+  await file.abort()
+})
