@@ -39,6 +39,12 @@ const REST_SHARE = 0.05
 const REST_MOST_LOOKS = 60
 /** Ours gives freed memory back every ten seconds, the empty server's, too. */
 const GIVEN_BACK_MS = 11_000
+/**
+ * Some 110 s after a start V8 gives back 80 MB of its heaps. Where loading may last beyond that, it is waited
+ * for at both ends, or it would seem that the peers took that much less.
+ */
+const HEAPS_SHRUNK_MS = 140_000
+const LONG_LOAD_PEERS = 2_000_000
 export const READY_MS = 30_000
 const ANSWER_BYTES = 2048
 /** Checks before a contender counts. */
@@ -143,7 +149,6 @@ async function enter(
   numwant: number,
   { say, weighed }: FieldOptions,
 ): Promise<Entrant> {
-  const settleMs = weighed === true ? GIVEN_BACK_MS : 0
   const { server, name } = running
   const none = { running, generator, bytesPerPeer: Number.NaN, insertUs: Number.NaN, peersPerAnnounce: 0 }
   const gone = server.ended.then((why) => ({ why }))
@@ -156,8 +161,11 @@ async function enter(
     return { ...none, failed: undefined }
   }
   // What it holds before the first peer is not the peers'.
-  await atRest(server.pid, settleMs)
   const peers = generator.model.shape.peers
+  const settleMs = weighed !== true ? 0 : peers > LONG_LOAD_PEERS ? HEAPS_SHRUNK_MS : GIVEN_BACK_MS
+  await atRest(server.pid, settleMs)
+  // A rest may outlast the connection IDs.
+  await generator.connect(READY_MS)
   const before = residentBytes([server.pid])
   const began = performance.now()
   const cpuBefore = cpuMicroseconds([server.pid])
@@ -168,7 +176,6 @@ async function enter(
   const bytesPerPeer = (residentBytes([server.pid]) - before) / peers
   const loaded = { ...none, bytesPerPeer, insertUs: cpu / peers }
   if (left > 0) return { ...loaded, failed: `never acknowledged ${left} peers` }
-  // Its rest may have outlasted the connection IDs.
   await generator.connect(READY_MS)
   const checked = await measure(generator, work, { warmMs: 500, ms: CHECK_MS, pids: [server.pid] })
   const diversity = numwant > 0 ? await generator.diversity(DIVERSITY_ANSWERS, numwant) : 1

@@ -29,3 +29,13 @@ test('what was freed between pieces in use goes back to the system', { skip }, a
   assert.ok(process.memoryUsage.rss() <= wanted)
   assert.equal(kept.length, PIECES / 64)
 })
+
+test('pages of zeros go back to the system, and their neighbours stay', { skip }, async () => {
+  const { giveBackZeros } = await import('./give-back.ts')
+  const bytes = new Uint8Array(new SharedArrayBuffer(64 << 20)).fill(1)
+  const zeros = bytes.subarray(100, -100).fill(0)
+  const before = process.memoryUsage.rss()
+  giveBackZeros(zeros)
+  assert.ok(process.memoryUsage.rss() < before - bytes.length / 2)
+  assert.deepEqual([bytes.indexOf(0), bytes.lastIndexOf(0)], [100, bytes.length - 101])
+})

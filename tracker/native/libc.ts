@@ -37,6 +37,7 @@ export const sendto = libc.func('int64_t sendto(int, uintptr_t, size_t, int, uin
 export const fcntl = libc.func('int fcntl(int, int, int)')
 export const prctl = libc.func('int prctl(int, uintptr_t, uintptr_t, uintptr_t, uintptr_t)')
 export const prlimit = libc.func('int prlimit(int, int, uintptr_t, uintptr_t)')
+export const madvise = libc.func('int madvise(uintptr_t, size_t, int)')
 const munmap = libc.func('int munmap(uintptr_t, size_t)')
 const mmap = libc.func('uintptr_t mmap(uintptr_t, size_t, int, int, int, int64_t)')
 export const syscall4 = libc.func('syscall', 'int64_t', ['int64_t', 'int64_t', 'uintptr_t', 'int64_t'])

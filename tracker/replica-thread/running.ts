@@ -5,6 +5,7 @@ import type { MessagePort } from 'node:worker_threads'
 import { type Driven, drive, newDriven } from '../replica/drive.ts'
 import { encodeIdentity } from '../replica/membership/birth.ts'
 import { LifeRefused } from '../replica/membership/lives.ts'
+import { outgrownIndex } from '../swarm/torrent-index.ts'
 import { monotonicMs, SERVING, STOPPING, WAITING } from '../threads/state.ts'
 import { handOver } from './drain.ts'
 import { Ending } from './ending.ts'
@@ -20,6 +21,8 @@ const FLUSH_MS = 1000
 const HOUSEKEEPING_MS = 100
 /** Between looks at who might be a member next. */
 const TEND_MS = 200
+/** Less of an index is not worth giving back. */
+const OUTGROWN_LEAST_BYTES = 512 * 1024
 
 /** Runs until it is told to stop, and ends in good order. Rejects: a panic, a failed log, a bug. */
 export async function runMember(opened: Opened, port: MessagePort): Promise<void> {
@@ -49,6 +52,7 @@ class Running {
   private served = false
   /** The level that the folder's identity says. */
   private marked: number
+  private givenBackBytes = OUTGROWN_LEAST_BYTES - 1
   private tendMs = Number.NEGATIVE_INFINITY
 
   constructor(parts: Parts, sleeper: Sleeper) {
@@ -172,8 +176,19 @@ class Running {
     this.served = true
   }
 
+  /** By this thread, since it is the one that writes the table. */
+  private async giveBack(): Promise<void> {
+    const { store } = this.parts
+    if (outgrownIndex(store).byteLength <= this.givenBackBytes) return
+    const native = await import('../native/give-back.ts').catch(() => null)
+    const zeros = outgrownIndex(store)
+    this.givenBackBytes = zeros.byteLength
+    native?.giveBackZeros(zeros)
+  }
+
   private flush(): void {
     const { log, store, identity } = this.parts
+    void this.giveBack()
     if (log.failed !== null) return
     void log.flush().catch(() => {})
     if (store.level <= this.marked) return

@@ -67,6 +67,11 @@ function moveSome(store: Store): void {
   Atomics.add(c, C_INDEX_SEQUENCE, 1)
 }
 
+/** The levels that the index has outgrown: all zeros, and never written again. */
+export function outgrownIndex({ control, index }: Store): Int32Array {
+  return index.subarray(0, 2 ** (control[C_INDEX_OLD] || control[C_INDEX_LEVEL]!))
+}
+
 /** Takes an entry out of both levels. */
 export function removeIndex(store: Store, entry: number): void {
   const c = store.control
