@@ -27,6 +27,7 @@ import {
 } from './layout.ts'
 import { LEVEL, LevelUnknown } from './level.ts'
 import { BUFFER_NAMES, type Store } from './store.ts'
+import { outgrownIndex } from './torrent-index.ts'
 
 const MAGIC = 0x534b4350 // "SKCP"
 const FIRST = 0xf1
@@ -231,8 +232,14 @@ export class Restorer {
         throw new SnapshotDamaged(
           `snapshot needs ${name} = ${value}, this replica has ${mine[name as keyof Limits]}`,
         )
+    // Zeros already, and they would take memory again.
+    const outgrown = outgrownIndex(this.store).byteLength
     usedBytes(this.store).forEach((used, i) => {
-      this.views[i]!.fill(0, 0, Math.min(used, this.views[i]!.length))
+      this.views[i]!.fill(
+        0,
+        BUFFER_NAMES[i] === 'index' ? outgrown : 0,
+        Math.min(used, this.views[i]!.length),
+      )
     })
     this.manifest = manifest
   }

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bornTable } from './born.case.ts'
 import { C_INDEX_LEVEL, limitsFor } from './layout.ts'
+import { Restorer, takeSnapshot } from './snapshot.ts'
 import { outgrownIndex } from './torrent-index.ts'
 
 test('no torrent lies in what the index has outgrown, also while it doubles', () => {
@@ -14,4 +15,16 @@ test('no torrent lies in what the index has outgrown, also while it doubles', ()
     assert.ok(outgrownIndex(store).every((entry) => entry === 0))
   }
   assert.equal(outgrownIndex(store).length, 2 ** store.control[C_INDEX_LEVEL]!)
+})
+
+test('a restore does not write there either', () => {
+  const [from, to] = [0, 1].map(() => bornTable(limitsFor(64 << 20, false)))
+  for (const { apply } of [from!, to!])
+    for (let n = 1; n <= 14_000; n++) apply.table.create(Int32Array.of(n, 0, 0, 0, 0), 0)
+  to!.store.index[0] = 7
+  const restorer = new Restorer(to!.store)
+  for (const chunk of takeSnapshot(from!.store).chunks()) restorer.add(chunk)
+  restorer.finish()
+  assert.equal(to!.store.index[0], 7)
+  assert.deepEqual(to!.store.index.subarray(1), from!.store.index.subarray(1))
 })
