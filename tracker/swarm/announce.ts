@@ -17,6 +17,7 @@ import { Windows } from './window.ts'
 
 const { bearsEvent, IPV6, KIND_MASK, LEAVE, SEEDER, TICKETED, WORD_DETAILS, WORD_HASH, WORD_TAG } = change
 const { BUCKET_MS, C_ACCESS, C_BUCKET, C_SETTINGS, HAS_PRIVATE } = layout
+const { B_COMPLETED, B_LEECHERS, B_SEEDERS } = layout
 const { T_COMPLETED, T_FLAGS, T_LEECHERS, T_SEEDERS, T_SEQUENCE } = layout
 
 /** What an announce asks for. */
@@ -31,8 +32,8 @@ export const DENIED = 3
 export const BUSY = 4
 
 const TRIES = 4
-/** Looks at an index that is being laid anew: far longer than that takes. */
-const INDEX_TRIES = 1 << 24
+/** Far longer than it takes to lay the index anew. */
+const SCRAPE_TRIES = 1 << 24
 const ALLOW_PRIVATE_AUTO = 0
 
 export class Announcer {
@@ -162,30 +163,32 @@ export class Announcer {
     return false
   }
 
-  /** Counts only (BEP 48); an unknown info_hash at words[at] has none. */
+  /**
+   * Counts only (BEP 48); an unknown info_hash at words[at] has none. Never waits for a writer that stands in
+   * the swarm: it has the counts from before then.
+   */
   scrape(words: Int32Array, at: number): void {
     const s = this.store
-    for (let tries = 0; tries < TRIES * 16; tries++) {
+    for (let tries = 0; tries < SCRAPE_TRIES; tries++) {
       const before = s.indexSequence
       const k = s.torrent(words, at)
       if (k < 0) {
-        this.nothing()
-        if ((before & 1) === 0 && s.indexSequence === before) return
+        // While the index is being laid anew a miss says nothing.
+        if ((before & 1) === 0 && s.indexSequence === before) break
         continue
       }
-      if (!this.enter(k)) continue
-      this.counts(k)
+      if (this.enter(k)) this.counts(k)
+      else this.countsBefore()
       if (this.leave(k)) return
     }
-    // The index is being laid anew: a miss says nothing.
-    for (let tries = 0; tries < INDEX_TRIES; tries++) {
-      const before = s.indexSequence
-      if ((before & 1) === 0 && (s.torrent(words, at) >= 0 || s.indexSequence === before)) break
-    }
-    // The writer was held up inside this swarm: counts that are one change off are better than no answer.
-    const k = s.torrent(words, at)
-    if (k < 0) this.nothing()
-    else this.counts(k)
+    this.nothing()
+  }
+
+  private countsBefore(): void {
+    const { before } = this.store
+    this.seeders = before[B_SEEDERS]!
+    this.leechers = before[B_LEECHERS]!
+    this.completed = before[B_COMPLETED]!
   }
 
   /**

@@ -199,7 +199,14 @@ export type StoreBuffers = {
   readonly credentials: SharedArrayBuffer
   readonly accounts: SharedArrayBuffer
   readonly networks: SharedArrayBuffer
+  /** No part of the table or of a snapshot: the counts that the swarm which is being written had before. */
+  readonly before: SharedArrayBuffer
 }
+
+/** Words in `before`. */
+export const B_SEEDERS = 0
+export const B_LEECHERS = 1
+export const B_COMPLETED = 2
 
 /** Tickets, keys and tokens together. */
 export const CREDENTIALS_MOST = 65_536
@@ -298,5 +305,6 @@ export function allocate(limits: Limits, ordered: boolean): StoreBuffers {
     credentials: shared(CREDENTIALS_MOST * CREDENTIAL_WORDS * 4),
     accounts: shared((accountsFrom(accountHeads(limits)) + accountHeads(limits) * ACCOUNT_WORDS) * 4),
     networks: shared(NETWORKS_MOST * NETWORK_WORDS * 4),
+    before: shared(3 * 4),
   }
 }

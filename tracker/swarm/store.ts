@@ -12,6 +12,9 @@ import { Pages } from './pages.ts'
 import { readSettings, type Settings } from './settings.ts'
 
 const {
+  B_COMPLETED,
+  B_LEECHERS,
+  B_SEEDERS,
   ACCOUNT_WORDS,
   C_ACCESS,
   C_ACCOUNTS,
@@ -93,6 +96,7 @@ export class Store {
   declare readonly access: Int32Array<SharedArrayBuffer>
   declare readonly publications: Int32Array<SharedArrayBuffer>
   declare readonly credentials: Int32Array<SharedArrayBuffer>
+  declare readonly before: Int32Array<SharedArrayBuffer>
   declare readonly cow: CopyOnWrite
   declare readonly hashing: Hashing
   declare readonly peers4: Family
@@ -111,6 +115,7 @@ export class Store {
     this.access = new Int32Array(buffers.access)
     this.publications = new Int32Array(buffers.publications)
     this.credentials = new Int32Array(buffers.credentials)
+    this.before = new Int32Array(buffers.before)
     this.cow = new CopyOnWrite(BUFFER_NAMES.map((name) => new Uint8Array(buffers[name])))
     this.hashing = new Hashing(this.control)
     const { limits } = buffers
@@ -266,6 +271,14 @@ export class Store {
 
   completed(k: number): number {
     return this.torrents[k + T_COMPLETED]!
+  }
+
+  /** Replica thread: a swarm is about to be written, and no other one until that is over. */
+  keepCounts(k: number): void {
+    const { before } = this
+    before[B_SEEDERS] = this.seeders(k)
+    before[B_LEECHERS] = this.leechers(k)
+    before[B_COMPLETED] = this.completed(k)
   }
 
   get timeMs(): number {

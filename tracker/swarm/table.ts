@@ -430,6 +430,7 @@ export class Table {
       const e = s.extension(k)
       if (e >= 0) s.guardExtension(e)
     }
+    s.keepCounts(k)
     if (s.buffers.ordered) Atomics.add(s.torrents, k + T_SEQUENCE, 1)
     else lock(s.torrents, k + T_SEQUENCE)
   }

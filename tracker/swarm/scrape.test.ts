@@ -1,0 +1,44 @@
+// A scrape that meets the writer in its swarm tells counts that the swarm has had, never half of a change.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Announcer } from './announce.ts'
+import { bornTable } from './born.case.ts'
+import { COMPLETED, compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './change.ts'
+import { limitsFor } from './layout.ts'
+import { Store } from './store.ts'
+
+test('a peer that completes is counted once, wherever the writer stands', (t) => {
+  const { store, apply } = bornTable(limitsFor(16 << 20, false))
+  const put = (torrent: number, peer: number, flags: number): void => {
+    const [words, logged] = [new Int32Array(24), new Int32Array(24)]
+    words[0] = PUT | flags | (peer << 16)
+    words[WORD_ADDRESS] = 11
+    words[WORD_HASH] = torrent
+    words[WORD_TAG] = peer
+    compact(words, 0, logged, 0)
+    apply.table.put(logged, 0)
+  }
+  const reader = new Announcer(new Store(store.buffers), 1)
+  const scrape = (torrent: number): number[] => {
+    reader.scrape(Int32Array.of(torrent, 0, 0, 0, 0), 0)
+    return [reader.seeders, reader.leechers, reader.completed]
+  }
+  for (const peer of [1, 2, 3, 4]) put(1, peer, 0)
+  put(1, 4, SEEDER | COMPLETED)
+  put(2, 1, SEEDER)
+  // It is among the seeders by then, and still among the leechers.
+  const { peers4 } = store
+  const remove = peers4.remove.bind(peers4)
+  const seen: number[][] = []
+  t.mock.method(peers4, 'remove', (set: Int32Array, at: number, unit: number) => {
+    seen.push(scrape(1), scrape(2))
+    remove(set, at, unit)
+  })
+  put(1, 3, SEEDER | COMPLETED)
+  assert.deepEqual(seen, [
+    [1, 3, 1],
+    [1, 0, 0],
+  ])
+  assert.deepEqual(scrape(1), [2, 2, 2])
+})
