@@ -142,7 +142,8 @@ async function measureAll(
   for (const which of ['cold', 'large'] as const)
     if (rows.has(which)) results.shapes[which] = await shapeRow(which, quick, settings)
   if (ours === undefined) return
-  if (rows.has('joins')) results.joins = await joinRows(ours, settings)
+  const trees = contenders.filter(({ name }) => name.startsWith(OURS))
+  if (rows.has('joins')) results.joins = await joinRows(trees, settings)
   if (rows.has('memory')) {
     for (const details of [false, true])
       results.memory.push(await memoryRow(ours, 100_000, 1_000_000, details, settings))

@@ -6,7 +6,7 @@
 import { spawnSync } from 'node:child_process'
 import { chmodSync, existsSync, mkdirSync, mkdtempSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { Model } from '../udp/model.ts'
@@ -94,12 +94,11 @@ const defends = (root: string): boolean =>
 
 const ours = skepOf(OURS, fileURLToPath(new URL('../..', import.meta.url)), process.execPath)
 
-/** Another version of ours, named after it. */
+/** Another tree of ours, named after its folder: many have the same version. */
 function findBeside(root: string): Contender | string {
   const node = join(root, 'node_modules/.bin/node')
   if (!existsSync(node)) return `${root} is no tree of ours with its packages (npm ci there)`
-  const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { version: string }
-  return skepOf(`${OURS}-${version}`, root, node)
+  return skepOf(`${OURS}-${basename(root).replace(`${OURS}-`, '')}`, root, node)
 }
 
 function findEcho(): Contender | string {
@@ -216,6 +215,8 @@ export async function findContenders(options: {
   for (const find of asked) {
     const found = await find()
     if (typeof found === 'string') missing.push(found)
+    else if (contenders.some(({ name }) => name === found.name))
+      missing.push(`a second ${found.name}: trees beside ours need folders of different names`)
     else contenders.push(found)
   }
   return { contenders, missing }

@@ -10,7 +10,7 @@ export type Results = {
   shapes: Partial<Record<'hot' | 'cold' | 'large', ShapeRow>>
   rates: RateRow[]
   latency: LatencyRow[]
-  joins?: { rows: JoinRow[]; disk: SyncedWrites }
+  joins?: { rows: JoinRow[]; beside: JoinRow[]; disk: SyncedWrites }
   memory: MemoryRow[]
   scaling?: ScalingRow[] | string
 }
@@ -100,18 +100,9 @@ export function goals(results: Results): Goal[] {
     )
   }
   if (results.joins !== undefined) list.push(...joinGoals(results.joins))
-  if (Array.isArray(results.scaling)) {
-    const [one] = results.scaling
-    for (const row of results.scaling.slice(1))
-      list.push(
-        least(
-          `${row.workers} workers: speed a core`,
-          row.answersPerSecond / row.workers / one!.answersPerSecond,
-          SCALING_LEAST,
-          'x',
-        ),
-      )
-  }
+  if (Array.isArray(results.scaling))
+    for (const { workers, timesOne } of results.scaling)
+      list.push(least(`${workers} workers: speed a core`, timesOne / workers, SCALING_LEAST, 'x'))
   return list
 }
 

@@ -85,32 +85,37 @@ export function printResults(results: Results): string {
   if (typeof results.scaling === 'string') text += `\nscaling: ${results.scaling}\n`
   else if (results.scaling !== undefined)
     text += `\nscaling\n${table(
-      ['workers', 'answers/s', 'CPU us'],
-      results.scaling.map((row) => [String(row.workers), short(row.answersPerSecond), fixed(row.cpuUs)]),
+      ['workers', 'answers/s', 'CPU us', 'times one worker'],
+      results.scaling.map((row) => [
+        String(row.workers),
+        short(row.answersPerSecond),
+        fixed(row.cpuUs),
+        fixed(row.timesOne),
+      ]),
     )}\n`
   return text
 }
 
-function joinTable({ rows, disk }: NonNullable<Results['joins']>): string {
-  const cells = rows.map((row) => [
+function joinTable({ rows, beside, disk }: NonNullable<Results['joins']>): string {
+  const cells = [...rows, ...beside].map((row) => [
     row.name,
     short(row.joinsPerSecond),
     fixed(row.cpuUs),
+    fixed(row.timesOurs),
     fixed(row.p50Ms),
     fixed(row.p99Ms),
     fixed(row.p99Ms / disk.medianMs, 1),
     `${fixed(row.loss * 100, 2)} %`,
-    String(row.faults),
   ])
   const head = [
     'first joins, Raft of one',
     'joins/s',
     'CPU us/join',
+    'CPU/ours',
     'p50 ms',
     'p99 ms',
     'p99/write',
     'lost',
-    'faults',
   ]
   const threads = rows.map(
     (row) =>

@@ -59,7 +59,7 @@ export async function playRounds(
         ms: options.ms,
         pids: [running.server.pid],
       })
-      await generator.drain(its, 200)
+      await generator.drain(its, work.timeoutMs / 5)
       results.get(running.name)!.push(measured)
     }
     options.say(`round ${round + 1} of ${options.rounds}`)

@@ -1,9 +1,7 @@
 // The rows of the benchmark: which work is measured how. Every row starts its servers anew and ends them.
 // Refuses: to judge; goals are in goals.ts.
 
-import { mkdirSync } from 'node:fs'
 import { cpus } from 'node:os'
-import { join } from 'node:path'
 import type { Work } from '../udp/asks.ts'
 import type { Shape } from '../udp/model.ts'
 import { type Contender, OURS } from './contenders.ts'
@@ -43,10 +41,11 @@ export type JoinRow = {
   readonly rate: number
   readonly joinsPerSecond: number
   readonly cpuUs: number
+  /** Its CPU / this tree's, paired. */
+  readonly timesOurs: number
   readonly p50Ms: number
   readonly p99Ms: number
   readonly loss: number
-  readonly faults: number
   readonly threads: Record<string, number>
 }
 export type MemoryRow = { readonly name: string; readonly peers: number; readonly bytesPerPeer: number }
@@ -54,6 +53,8 @@ export type ScalingRow = {
   readonly workers: number
   readonly answersPerSecond: number
   readonly cpuUs: number
+  /** Its answers a second / those of one worker, paired. */
+  readonly timesOne: number
 }
 
 const SHAPES = {
@@ -67,6 +68,8 @@ const RATE_BURST = 8
 const RATE_WINDOW = 512
 const WARM_MS = 100
 const LATENCY_MS = 3000
+/** Joins fill the table, and a larger one is another measurement. */
+const JOIN_ROUNDS_MOST = 9
 
 export const shapeOf = (torrents: number, peers: number): Shape => ({
   torrents,
@@ -152,49 +155,48 @@ export async function latencyRows(
   return rows
 }
 
-/** First joins through Raft of one: saturated, at 30,000/s, at half of saturation; and the disk beside it. */
+/**
+ * First joins through Raft of one: saturated, at 30,000/s, at half of saturation; and the disk beside it.
+ * `trees`: ours first; the others take turns with it.
+ */
 export async function joinRows(
-  ours: Contender,
+  trees: readonly Contender[],
   settings: BenchSettings,
-): Promise<{ rows: JoinRow[]; disk: SyncedWrites }> {
+): Promise<{ rows: JoinRow[]; beside: JoinRow[]; disk: SyncedWrites }> {
   settings.say('== first joins of new peers')
-  const field = await openField([ours], shapeOf(10_000, 20_000), 30, start(settings))
+  const field = await openField(trees, shapeOf(10_000, 20_000), 30, start(settings))
   try {
-    const { running, generator, failed } = field.entrants[0]!
-    if (failed !== undefined) throw new Error(`${OURS} ${failed}`)
-    mkdirSync(join(running.dataDir), { recursive: true })
-    const play = async (name: string, work: Work, runs: number): Promise<JoinRow> => {
-      const measured: Measured[] = []
-      for (let i = 0; i < runs; i++) {
-        measured.push(await measure(generator, work, { warmMs: 300, ms: 1000, pids: [running.server.pid] }))
-        await generator.drain(work, 1000)
-      }
-      const of = (pick: (m: Measured) => number): number => median(measured.map(pick))
-      const row = {
-        name,
-        rate: work.rate,
-        joinsPerSecond: of((m) => m.joinsPerSecond),
-        cpuUs: of((m) => m.cpuUsPerJoin),
-        p50Ms: of((m) => m.p50Ms),
-        p99Ms: of((m) => m.p99Ms),
-        loss: of((m) => m.loss),
-        faults: measured.reduce((sum, m) => sum + m.faults, 0),
-        threads: measured.at(-1)!.threads,
-      }
-      settings.say(`${name}: ${row.joinsPerSecond.toFixed(0)} joins/s, ${row.cpuUs.toFixed(2)} us`)
-      return row
+    const [rows, beside]: [JoinRow[], JoinRow[]] = [[], []]
+    const rounds = Math.min(settings.rounds, JOIN_ROUNDS_MOST)
+    const play = async (name: string, work: Work): Promise<JoinRow> => {
+      const standings = await playRounds(field, work, { ...settings, rounds, warmMs: 300, ms: 1000 })
+      const [own, ...others] = standings.map((standing) => joinRowOf(name, work.rate, standing))
+      settings.say(`${name}: ${own!.joinsPerSecond.toFixed(0)} joins/s, ${own!.cpuUs.toFixed(2)} us`)
+      rows.push(own!)
+      beside.push(...others)
+      return own!
     }
     const joins: Work = { ...baseWork(30), mix: [1, 0, 0], joinsPermille: 1000, timeoutMs: 5000 }
-    const runs = Math.min(settings.rounds, 5)
-    const saturated = await play('saturated', { ...joins, window: 128 }, runs)
+    const { joinsPerSecond } = await play('saturated', { ...joins, window: 128 })
     const paced = { ...joins, window: RATE_WINDOW, burst: RATE_BURST }
-    const fixed = await play('30,000/s offered', { ...paced, rate: 30_000 }, runs)
-    const half = Math.round(saturated.joinsPerSecond / 2)
-    const halfLoad = await play('half load', { ...paced, rate: Math.max(1000, half) }, runs)
-    const disk = syncedWrites(running.dataDir, 16_384, 300)
-    return { rows: [saturated, fixed, halfLoad], disk }
+    await play('30,000/s offered', { ...paced, rate: 30_000 })
+    await play('half load', { ...paced, rate: Math.max(1000, Math.round(joinsPerSecond / 2)) })
+    return { rows, beside, disk: syncedWrites(field.entrants[0]!.running.dataDir, 16_384, 300) }
   } finally {
     await field.stop()
+  }
+}
+
+/** Throws when it has failed its checks. */
+function joinRowOf(name: string, rate: number, standing: Standing): JoinRow {
+  const { rounds, failed, cpuUs, timesOurs, p50Ms, p99Ms } = standing
+  if (failed !== undefined) throw new Error(`${standing.name} ${failed}`)
+  return {
+    name: standing.name === OURS ? name : `${name}, ${standing.name}`,
+    ...{ rate, cpuUs, timesOurs, p50Ms, p99Ms },
+    joinsPerSecond: median(rounds.map((m) => m.joinsPerSecond)),
+    loss: median(rounds.map((m) => m.loss)),
+    threads: rounds.at(-1)!.threads,
   }
 }
 
@@ -216,28 +218,32 @@ export async function memoryRow(
 }
 
 /**
- * From one worker up, as cores allow: the generator keeps the last core, the workers get the others. Of
+ * From two workers up, as cores allow: the generator keeps the last core, the workers get the others. Of
  * two cores the second worker shares the generator's.
  */
 export async function scalingRows(ours: Contender, settings: BenchSettings): Promise<ScalingRow[] | string> {
   if (cpus().length < 2) return 'scaling needs two cores or more'
-  const cores = Math.max(2, cpus().length - 1)
   const rows: ScalingRow[] = []
-  for (let workers = 1; workers <= cores; workers++) {
-    settings.say(`== scaling: ${workers} workers`)
-    const on = { ...settings, cores: workers === 1 ? '0' : `0-${workers - 1}` }
-    const field = await openField([ours], shapeOf(10_000, 100_000), 30, start(on, { workers }))
+  for (let workers = 2; workers <= Math.max(2, cpus().length - 1); workers++) {
+    settings.say(`== scaling: ${workers} workers, in turns with one`)
+    const many: Contender = {
+      name: `${OURS}-${workers}`,
+      start: async (folder, options) => ({
+        ...(await ours.start(folder, { ...options, workers, cores: `0-${workers - 1}` })),
+        name: many.name,
+      }),
+    }
+    const field = await openField([ours, many], shapeOf(10_000, 100_000), 30, start(settings))
     try {
-      const [standing] = await playRounds(
-        field,
-        { ...baseWork(30), window: 24 * workers },
-        {
-          ...settings,
-          warmMs: WARM_MS,
-          ms: settings.windowMs,
-        },
-      )
-      rows.push({ workers, answersPerSecond: standing!.answersPerSecond, cpuUs: standing!.cpuUs })
+      const work = { ...baseWork(30), window: 24 * workers }
+      const [one, all] = await playRounds(field, work, {
+        ...settings,
+        warmMs: WARM_MS,
+        ms: settings.windowMs,
+      })
+      const { answersPerSecond, cpuUs, rounds } = all!
+      const timesOne = median(rounds.map((m, i) => m.answersPerSecond / one!.rounds[i]!.answersPerSecond))
+      rows.push({ workers, answersPerSecond, cpuUs, timesOne })
     } finally {
       await field.stop()
     }
