@@ -9,6 +9,8 @@ import type { Request } from '../replica/membership/requests.ts'
 import type { Pem } from '../replica/transport/certificates.ts'
 import type { Fault } from '../replica/transport/transport.ts'
 import type { StoreBuffers } from '../swarm/layout.ts'
+import { filledParts } from '../swarm/snapshot.ts'
+import { Store } from '../swarm/store.ts'
 import { Control } from '../threads/state.ts'
 import type {
   Answers,
@@ -202,7 +204,15 @@ export const openReplica = ({
       fail(new ReplicaFailed('bug', `the replica thread ended by itself (exit code ${code})`))
     ended.resolve()
   })
-  return opened.promise
+  return opened.promise.then((replica) => inHugePages(replica, ended.promise))
+}
+
+/** What the table fills lies in huge pages, where there are any, for as long as there is a replica. */
+async function inHugePages(replica: ReplicaHandle, ended: Promise<void>): Promise<ReplicaHandle> {
+  const native = await import('../native/huge-pages.ts').catch(() => null)
+  const store = new Store(replica.store)
+  if (native !== null) void ended.then(native.keepInHugePages(() => filledParts(store)))
+  return replica
 }
 
 type Ask = <K extends keyof Answers>(order: Extract<OrderBody, { kind: K }>) => Promise<Answers[K]>

@@ -108,6 +108,19 @@ export function usedBytes(store: Store): number[] {
   return BUFFER_NAMES.map((name) => used[name])
 }
 
+/** Of these only a slot here and there is ever written. */
+const SPARSE = new Set(['access', 'accounts'])
+
+/** The parts of the table that are written from end to end, and so take memory in full. */
+export function filledParts(store: Store): Uint8Array[] {
+  const used = usedBytes(store)
+  return BUFFER_NAMES.flatMap((name, i) => {
+    // Each level of the index is as long as all before it, which are given back.
+    const from = name === 'index' ? used[i]! / 2 : 0
+    return SPARSE.has(name) ? [] : new Uint8Array(store.buffers[name]).subarray(from, used[i])
+  })
+}
+
 /**
  * Begins a snapshot of this moment and yields its chunks; the table may change between two of them, and a
  * chunk is valid until the next is asked for.

@@ -1,0 +1,56 @@
+// What is full moves into huge pages as it grows, unchanged and for no more memory.
+
+import assert from 'node:assert/strict'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { release, tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+
+const native = await import('./huge-pages.ts').catch(() => null)
+const MIB = 1024 * 1024
+const [major = 0, minor = 0] = release().split('.').map(Number)
+const settings = () => readFileSync('/sys/kernel/mm/transparent_hugepage/enabled', 'utf8')
+const able = native?.hugePageBytes() === 2 * MIB && major * 100 + minor >= 601
+const skip = !(able && settings().includes('[madvise]')) && 'needs Linux 6.1 with huge pages on request'
+
+const hugeMib = (): number =>
+  Number(/AnonHugePages: +(\d+)/.exec(readFileSync('/proc/self/smaps_rollup', 'utf8'))![1]) / 1024
+
+test('what is filled moves into huge pages, and nothing beyond it', { skip }, async (t) => {
+  const bytes = new Uint8Array(new SharedArrayBuffer(64 * MIB))
+  const before = hugeMib()
+  const seen: number[] = []
+  const done = Promise.withResolvers<void>()
+  // The timer of the looks keeps nothing alive.
+  const alive = setInterval(() => {}, 1000)
+  t.after(() => clearInterval(alive))
+  // A look begins when the one before it has ended.
+  const filled = (): Uint8Array[] => {
+    if (seen.push(hugeMib() - before) === 3) done.resolve()
+    return [bytes.subarray(0, Math.min(seen.length, 2) * 16 * MIB).fill(7)]
+  }
+  t.after(native!.keepInHugePages(filled, 1))
+  await done.promise
+  if (seen[1] === 0 && (await isRefused())) return t.skip('the kernel has no huge page to give')
+  assert.ok(seen[2]! > seen[1]! && seen[1]! > 0, `it follows the growth: ${seen}`)
+  assert.ok(seen[1]! <= 16 && seen[2]! <= 32, `and does not run ahead of it: ${seen}`)
+  assert.deepEqual([bytes.lastIndexOf(7), bytes.indexOf(0)], [32 * MIB - 1, 32 * MIB])
+})
+
+/** Asked directly. */
+async function isRefused(): Promise<boolean> {
+  const { addressOf, madvise } = await import('./libc.ts')
+  const bytes = new Uint8Array(4 * MIB).fill(1)
+  return madvise(Math.ceil(addressOf(bytes) / (2 * MIB)) * 2 * MIB, 2 * MIB, 25) !== 0 && bytes[0] === 1
+}
+
+test('a machine that says never, or nothing, has no huge pages', { skip: native === null }, (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-huge-'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  assert.equal(native!.hugePageBytes(folder), 0)
+  writeFileSync(join(folder, 'hpage_pmd_size'), '2097152\n')
+  writeFileSync(join(folder, 'enabled'), 'always madvise [never]\n')
+  assert.equal(native!.hugePageBytes(folder), 0)
+  writeFileSync(join(folder, 'enabled'), 'always [madvise] never\n')
+  assert.equal(native!.hugePageBytes(folder), 2 * MIB)
+})

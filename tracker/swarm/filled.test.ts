@@ -1,0 +1,34 @@
+// What is said to take memory in full does: huge pages over anything else would make a replica larger.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { bornTable } from './born.case.ts'
+import { PUT, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './change.ts'
+import { mixInto } from './hashing.ts'
+import { limitsFor } from './layout.ts'
+import { filledParts } from './snapshot.ts'
+import { Table } from './table.ts'
+
+const PAGE_BYTES = 4096
+const PEERS = 20_000
+
+test('each page of the filled parts is written, and they hold all torrents and peers', () => {
+  const { store } = bornTable(limitsFor(64 << 20, false))
+  const table = new Table(store)
+  // As in the log, where an IPv4 address takes one word and not four.
+  const logged = new Int32Array(16)
+  for (let peer = 1; peer <= PEERS; peer++) {
+    logged[0] = PUT | (6881 << 16)
+    logged[WORD_ADDRESS] = (peer << 8) | 11
+    logged[WORD_HASH - 3] = mixInto(1, 1 + (peer >> 1))
+    logged[WORD_TAG - 3] = peer
+    table.put(logged, 0)
+  }
+  assert.equal(store.peerCount, PEERS)
+  const parts = filledParts(store).filter(({ buffer }) => buffer !== store.buffers.control)
+  for (const part of parts)
+    for (let at = 0; at + PAGE_BYTES <= part.length; at += PAGE_BYTES)
+      assert.ok(part.subarray(at, at + PAGE_BYTES).some(Boolean), `byte ${at} of ${part.length}`)
+  const bytes = parts.reduce((sum, { length }) => sum + length, 0)
+  assert.ok(bytes >= store.bytesInUse, `${bytes} of ${store.bytesInUse} bytes`)
+})
