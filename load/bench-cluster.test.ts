@@ -38,7 +38,7 @@ test('what was not measured is no goal, and what has no figure is neither met no
   assert.deepEqual(clusterGoals({ outages: [], missing: ['etcd is not installed'] }), [])
   const transfer = {
     ...{ millions: 1, megabytes: 30, sentMBs: Number.NaN, plainMBs: 100, takingPauseMs: 10 },
-    ...{ sendingPauseMs: 60, alonePauseMs: 5, restoredSeconds: 1 },
+    ...{ sendingPauseMs: 60, alonePauseMs: 5, restoredSeconds: 1, bareTlsMBs: 70, bareDiskMBs: 60 },
   }
   assert.deepEqual(
     clusterGoals({ outages: [], missing: [], transfer }).map(({ met }) => met),

@@ -251,7 +251,6 @@ const LONG_FUNCTIONS: Record<string, number> = {
   'operator/kube/events.ts newEvents': 75,
   'operator/kube/watch.ts newCache': 133,
   'raft/sim/cluster.ts nodeCommands': 88,
-  'tracker/bench/transfer.ts sending': 83,
   'tracker/main.ts run': 87,
 }
 

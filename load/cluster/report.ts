@@ -234,6 +234,8 @@ const transferTable = (row: TransferRow): string =>
       'MB/s',
       'plain copy',
       'share',
+      'bare TLS',
+      'bare disk',
       'pause: sending',
       'taking',
       'without',
@@ -242,7 +244,8 @@ const transferTable = (row: TransferRow): string =>
     [
       [
         ...[`${row.millions}M peers`, fixed(row.megabytes, 0), fixed(row.sentMBs, 0), fixed(row.plainMBs, 0)],
-        ...[fixed(row.sentMBs / row.plainMBs), fixed(row.sendingPauseMs, 1), fixed(row.takingPauseMs, 1)],
+        ...[fixed(row.sentMBs / row.plainMBs), fixed(row.bareTlsMBs, 0), fixed(row.bareDiskMBs, 0)],
+        ...[fixed(row.sendingPauseMs, 1), fixed(row.takingPauseMs, 1)],
         ...[fixed(row.alonePauseMs, 1), fixed(row.restoredSeconds, 1)],
       ],
     ],

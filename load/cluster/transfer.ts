@@ -14,6 +14,9 @@ export type TransferRow = {
   readonly megabytes: number
   readonly sentMBs: number
   readonly plainMBs: number
+  /** What TLS and the disk allow, each by itself. */
+  readonly bareTlsMBs: number
+  readonly bareDiskMBs: number
   /**
    * Longest time the member that sends was away from its own work: while it took the snapshot, while it sent,
    * and without.
@@ -50,6 +53,8 @@ export async function transferRow(
     megabytes: read(`${millions}M peers`, /: ([\d.]+) MB/)[0] ?? Number.NaN,
     sentMBs: read('sent over TLS', speed)[0] ?? Number.NaN,
     plainMBs: median(read('plain TCP copy', speed)),
+    bareTlsMBs: read('bare TLS', speed)[0] ?? Number.NaN,
+    bareDiskMBs: read('bare write', speed)[0] ?? Number.NaN,
     takingPauseMs: read('snapshot taken', pause)[0] ?? Number.NaN,
     sendingPauseMs: read('sent over TLS', pause)[0] ?? Number.NaN,
     alonePauseMs: read(`${millions}M peers`, /without: ([\d.]+) ms/)[0] ?? Number.NaN,

@@ -1,14 +1,17 @@
 // How fast a whole table reaches a new member, and how long the member that sends it is away from its own
-// work meanwhile. npm run bench:transfer -- [million peers, default 10]: one line a step; beside it a plain
-// TCP copy of as many bytes. Refuses: to stand in for a cluster; load/ measures those. Here are one snapshot,
-// one stream, real sockets, TLS and disks.
+// work meanwhile. npm run bench:transfer -- [million peers, default 10]: one line a step; beside it its
+// limits: as many bytes by plain TCP, by TLS, and to the disk. Refuses: to stand in for a cluster; load/
+// measures those. Here are one snapshot, one stream, real sockets, TLS and disks.
 
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
-import { connect, createServer } from 'node:net'
+import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import * as tls from 'node:tls'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
+import { writeBulk } from '../replica/log/bulk-file.ts'
 import { levelDisk } from '../replica/log/level.ts'
 import type { LogStore, SnapshotRecord } from '../replica/log/log.ts'
 import { openLog } from '../replica/log/store.ts'
@@ -35,6 +38,11 @@ const CONF = {
   learnersNext: [],
   autoLeave: false,
 }
+const PLAIN = 'plain TCP copy, thrown away'
+const PIECE = Buffer.alloc(256 * 1024, 1)
+/** Node's TLS with the cipher of replicas, and nothing of ours. */
+const BARE_TLS = { ciphers: 'TLS_AES_128_GCM_SHA256', minVersion: 'TLSv1.3' } as const
+const BARE_KEY = Buffer.alloc(32, 1)
 const now = (): number => performance.now()
 
 const machineOf = (limits: Limits): SwarmMachine =>
@@ -90,16 +98,23 @@ const receiving = async (): Promise<void> => {
   })
   const { t, port } = await transportOf(RECEIVER, receiverOf({ stream: (begin) => receiver.stream(begin) }))
   t.setPeers([{ id: SENDER, name: 'r1', address: { host: '127.0.0.1', port: senderPort } }])
-  const plain = createServer((socket) => {
-    let bytes = 0
-    socket.on('data', (piece) => {
-      bytes += piece.length
-    })
-    socket.on('end', () => socket.end(String(bytes)))
+  const sealed = tls.createServer({ ...BARE_TLS, pskCallback: () => BARE_KEY }, throwAway)
+  parentPort!.postMessage({
+    port,
+    plain: await portOf(createServer(throwAway)),
+    sealed: await portOf(sealed),
   })
-  plain.listen(0, '127.0.0.1', () => {
-    parentPort!.postMessage({ port, plain: (plain.address() as { port: number }).port })
-  })
+}
+
+const throwAway = (socket: Socket): void => void socket.on('data', () => {}).on('end', () => socket.end('.'))
+
+const portOf = (server: Server): Promise<number> =>
+  new Promise((done) => server.listen(0, '127.0.0.1', () => done((server.address() as AddressInfo).port)))
+
+/** So many bytes, until the other side has them all. */
+const copy = async (socket: Socket, bytes: number): Promise<void> => {
+  for (let sent = 0; sent < bytes; sent += PIECE.length) if (!socket.write(PIECE)) await once(socket, 'drain')
+  await once(socket.end(), 'data')
 }
 
 const install = async (log: LogStore, machine: SwarmMachine, record: SnapshotRecord): Promise<void> => {
@@ -160,6 +175,41 @@ class Work {
   }
 }
 
+/** A line a step. CPU is that of both sides, which are threads of this process. */
+class Steps {
+  private cpu = process.cpuUsage()
+  private beganMs = now()
+
+  begin(): void {
+    this.cpu = process.cpuUsage()
+    this.beganMs = now()
+  }
+
+  /** The next one begins. */
+  end(what: string, bytes: number, more: { pauseMs?: number; ms?: number } = {}): void {
+    const { pauseMs, ms = now() - this.beganMs } = more
+    const { user, system } = process.cpuUsage(this.cpu)
+    const speed = `${(ms / 1000).toFixed(2)} s, ${(bytes / ms / 1000).toFixed(0)} MB/s`
+    const price = `${(((user + system) * 1000) / bytes).toFixed(2)} ns CPU a byte`
+    const pause = pauseMs === undefined ? '' : `, longest pause ${pauseMs.toFixed(1)} ms`
+    console.log(`${what.padEnd(34)} ${speed}, ${price}${pause}`)
+    this.begin()
+  }
+}
+
+const showLimits = async (ports: Record<string, number>, path: string, bytes: number): Promise<void> => {
+  const steps = new Steps()
+  await copy(connect(ports.plain!, '127.0.0.1'), bytes)
+  steps.end(PLAIN, bytes)
+  const pskCallback = () => ({ psk: BARE_KEY, identity: 'bare' })
+  await copy(tls.connect({ ...BARE_TLS, host: '127.0.0.1', port: ports.sealed!, pskCallback }), bytes)
+  steps.end('bare TLS copy, thrown away', bytes)
+  const file = await writeBulk(path)
+  for (let written = 0; written < bytes; written += PIECE.length) await file.write([PIECE])
+  await file.finish()
+  steps.end('bare write, synced', bytes)
+}
+
 const sending = async (millions: number): Promise<void> => {
   const dir = mkdtempSync(join(tmpdir(), 'skep-bench-transfer-'))
   const limits = limitsFor(Math.max(64, millions * 60) << 20, false)
@@ -174,27 +224,16 @@ const sending = async (millions: number): Promise<void> => {
   await new Promise((resolve) => setTimeout(resolve, 1000))
   const alone = work.stop()
   work.start()
-  let cpu = process.cpuUsage()
-  const beganTaking = now()
+  const steps = new Steps()
   const writer = await log.createSnapshot({ index: 9, term: 1, confState: CONF }, true)
   const state = machine.snapshot()
   for await (const chunk of state.chunks()) await writer.write(chunk)
   const record = await writer.commit()
-  const mb = record.bytes / 1e6
-  // CPU of both sides, which are threads of this process: what it costs whoever else is on the machine.
-  const say = (what: string, ms: number, pauseMs: number | null): void => {
-    const { user, system } = process.cpuUsage(cpu)
-    const pause = pauseMs === null ? '' : `, longest pause ${pauseMs.toFixed(1)} ms`
-    const price = `${((user + system) / mb / 1000).toFixed(2)} ns CPU a byte`
-    console.log(
-      `${what.padEnd(34)} ${(ms / 1000).toFixed(2)} s, ${((mb * 1000) / ms).toFixed(0)} MB/s, ${price}${pause}`,
-    )
-    cpu = process.cpuUsage()
-  }
+  const { bytes } = record
   console.log(
-    `${millions}M peers: ${mb.toFixed(0)} MB, 50,000 joins/s meanwhile; longest pause without: ${alone.toFixed(1)} ms`,
+    `${millions}M peers: ${(bytes / 1e6).toFixed(0)} MB, 50,000 joins/s meanwhile; longest pause without: ${alone.toFixed(1)} ms`,
   )
-  say('snapshot taken, synced', now() - beganTaking, work.stop())
+  steps.end('snapshot taken, synced', bytes, { pauseMs: work.stop() })
 
   let opened: () => void
   const up = new Promise<void>((resolve) => (opened = resolve))
@@ -211,22 +250,11 @@ const sending = async (millions: number): Promise<void> => {
   t.setPeers([{ id: RECEIVER, name: 'r2', address: { host: '127.0.0.1', port: ports.port! } }])
   await up
 
-  const plain = async (): Promise<void> => {
-    const socket = connect(ports.plain!, '127.0.0.1')
-    const piece = Buffer.alloc(256 * 1024, 1)
-    cpu = process.cpuUsage()
-    const began = now()
-    for (let sent = 0; sent < record.bytes; sent += piece.length)
-      if (!socket.write(piece)) await new Promise((resolve) => socket.once('drain', resolve))
-    socket.end()
-    await new Promise((resolve) => socket.once('data', resolve))
-    say('plain TCP copy, thrown away', now() - began, null)
-  }
-  await plain()
+  steps.begin()
+  await copy(connect(ports.plain!, '127.0.0.1'), bytes)
+  steps.end(PLAIN, bytes)
   const restored = told()
   work.start()
-  cpu = process.cpuUsage()
-  const began = now()
   const out = t.openStream(0, RECEIVER, encodeHead(record, msgSnap(record)), record.bytes)
   await out.first
   for await (const part of partsOf(log.readSnapshot(record))) {
@@ -234,9 +262,9 @@ const sending = async (millions: number): Promise<void> => {
     await new Promise((resolve) => setImmediate(resolve))
   }
   await out.end()
-  say('sent over TLS, synced there', now() - began, work.stop())
-  say('restored into its table', (await restored).restoredMs!, null)
-  await plain()
+  steps.end('sent over TLS, synced there', bytes, { pauseMs: work.stop() })
+  steps.end('restored into its table', bytes, { ms: (await restored).restoredMs! })
+  await showLimits(ports, join(dir, 'bare'), bytes)
   await worker.terminate()
   await t.close()
   await log.close()
