@@ -1,6 +1,7 @@
 # libtorrent with the DHT as its only way to peers, on one machine. Usage: libtorrent-dht.py FOLDER ADDRESS:PORT BOOTSTRAP TORRENT...
 # where BOOTSTRAP is ADDRESS:PORT or -, and TORRENT a file or a magnet link. Says `nodes N` once it knows one, and `finished`.
 import sys
+import time
 
 import libtorrent as lt
 from libtorrent_session import add, open_session, until_told_to_end
@@ -16,6 +17,7 @@ session = open_session(
 )
 handles = [add(session, torrent, folder) for torrent in sys.argv[4:]]
 nodes = 0
+announced = 0
 for _ in until_told_to_end():
     session.wait_for_alert(1000)
     for alert in session.pop_alerts():
@@ -26,8 +28,10 @@ for _ in until_told_to_end():
     if known > nodes:
         print(f"nodes {known}", flush=True)
         nodes = known
-    if nodes > 0:
-        # By itself it would announce a single torrent every quarter of an hour.
+    # By itself it would announce a single torrent every quarter of an hour. Each announce brings alerts, which end the
+    # wait above: without a pause it would use up what an agent answers one address, and everybody here has the same.
+    if nodes > 0 and time.monotonic() > announced + 1:
+        announced = time.monotonic()
         for handle in handles:
             if handle.status().num_peers == 0:
                 handle.force_dht_announce()
