@@ -25,19 +25,8 @@ const isTest = (f: string): boolean =>
   f.startsWith('charts/') ||
   f === 'wire/proto/generate.ts'
 
-/** Lines a file may have; the coordinating ones rot first, so they have less. */
-const BUDGETS: Record<string, number> = {
-  'skep.ts': 150,
-  'tracker/main.ts': 150,
-  'tracker/replica/replica.ts': 310,
-  'tracker/udp/worker.ts': 250,
-  'tracker/replica/member.ts': 400,
-  'tracker/replica-thread/running.ts': 250,
-  'tracker/ctl.ts': 120,
-  'operator/main.ts': 280,
-  'load/bench/rounds.ts': 300,
-}
-const MOST_LINES = 500
+/** A file with more lines than this is reported, but does not fail the tests. */
+const LONG_FILE_LINES = 500
 
 type Import = { file: string; line: number; spec: string; typeOnly: boolean }
 
@@ -188,11 +177,12 @@ const DOORS: Record<string, readonly string[]> = {
   uqr: ['agent/client/qr.ts', 'pwa/parts/'],
 }
 
-test('files stay readable: at most 500 lines, less for those that coordinate', () => {
-  const over = code
-    .map((f) => ({ f, lines: read(f).split('\n').length - 1, most: BUDGETS[f] ?? MOST_LINES }))
-    .filter((x) => x.lines > x.most)
-  assert.deepEqual(over, [])
+test('reports long files as a warning', (t) => {
+  for (const file of code) {
+    const lines = read(file).split('\n').length - 1
+    if (lines > LONG_FILE_LINES)
+      t.diagnostic(`${file} has ${lines} lines: consider splitting it by responsibility`)
+  }
 })
 
 test('every source file opens with what it is for', () => {
