@@ -30,8 +30,8 @@ test('versions are one: package, chart and app; and no image is promised that no
     assert.doesNotMatch(read(CHART, file), /ghcr\.io|docker\.io|quay\.io|github\.com/, file)
 })
 
-test('docs/metrics.md names each metric of the operator', () => {
-  const docs = read(ROOT, 'docs/metrics.md')
+test('docs/reference/metrics.md names each metric of the operator', () => {
+  const docs = read(ROOT, 'docs/reference/metrics.md')
   const names = [...read(ROOT, 'operator/metrics.ts').matchAll(/name: '(skep_[a-z_]+)'/g)].map((m) => m[1]!)
   assert.ok(names.length > 5)
   assert.deepEqual(
@@ -42,7 +42,7 @@ test('docs/metrics.md names each metric of the operator', () => {
 
 test('what is named a total is exported as a counter, and nothing else is one, also in the docs', () => {
   const made = [...read(ROOT, 'operator/metrics.ts').matchAll(/new (\w+)\(\{\s+name: '(skep_[a-z_]+)'/g)]
-  const told = [...read(ROOT, 'docs/metrics.md').matchAll(/^\| `(skep_[a-z_]+)` \| (\w+) /gm)]
+  const told = [...read(ROOT, 'docs/reference/metrics.md').matchAll(/^\| `(skep_[a-z_]+)` \| (\w+) /gm)]
   const all = [...made.map((m) => [m[2]!, m[1]!.toLowerCase()]), ...told.map((m) => [m[1]!, m[2]!])]
   assert.ok(all.length > 50)
   assert.deepEqual(
@@ -53,7 +53,7 @@ test('what is named a total is exported as a counter, and nothing else is one, a
 
 test('alerts and dashboard ask only for metrics that are exported', () => {
   const exported = new Set(
-    [read(ROOT, 'docs/metrics.md'), read(ROOT, 'operator/metrics.ts')].flatMap((text) =>
+    [read(ROOT, 'docs/reference/metrics.md'), read(ROOT, 'operator/metrics.ts')].flatMap((text) =>
       [...text.matchAll(/[`'](skep_[a-z_]+)[`']/g)].map((m) => m[1]!),
     ),
   )

@@ -29,9 +29,9 @@ const HELP = `npm run e2e:clients -- [--only TEXT] [--keep] [--no-install] [--tr
 Real clients (aria2, transmission, qBittorrent, rtorrent, libtorrent's binding) seed and download through the tracker;
 files are compared. As root each client has a host of its own (network namespaces), missing Debian packages are
 installed; all are at a cluster whose leader is killed, which loses a replica, whose disks are full; and each meets each
-failure that a tracker can have, and must come back as docs/http.md says; each is refused by a private tracker without
-a ticket, and served with one (docs/private-tracker.md); and they find each other on a local network where nobody is
-told an address (docs/multicast.md). Otherwise all run on loopback, without transmission, which ignores trackers there. libtorrent comes from PyPI.
+failure that a tracker can have, and must come back as docs/reference/http.md says; each is refused by a private tracker without
+a ticket, and served with one (docs/operations/private-tracker.md); and they find each other on a local network where nobody is
+told an address (docs/operations/lan-discovery.md). Otherwise all run on loopback, without transmission, which ignores trackers there. libtorrent comes from PyPI.
 
   --only TEXT    only the runs whose name contains it
   --keep         keep the folder with logs and files

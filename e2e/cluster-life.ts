@@ -72,7 +72,7 @@ export type LifeResult = {
 /** Of the first replicas, and of newcomers. */
 const NAMES = ['r', 'n'].flatMap((letter) => Array.from({ length: 100 }, (_, i) => `${letter}${i}`))
 
-/** Missed keepalives before an election, and ticks of one; see docs/configuration.md. */
+/** Missed keepalives before an election, and ticks of one; see docs/reference/configuration.md. */
 const MISSED = 2
 const TICKS = 10
 /** Nine tenths of (election ticks - 1): how long an answer may rest on what a majority said last. */

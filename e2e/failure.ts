@@ -40,7 +40,7 @@ const readScenes = (text: string): string[] =>
 
 const command = newCommand(
   'npm run bench:failure --',
-  'What clients see while a cluster is being hurt; see docs/benchmarks.md.',
+  'What clients see while a cluster is being hurt; see docs/performance/benchmarks.md.',
 )
   .option('--replicas <sizes>', 'clusters of so many', readSizes, [3, 5])
   .option('--rate <n>', 'requests a second, over all clients', wholeNumber(50, 5000), 1000)

@@ -1,5 +1,6 @@
 // npm run e2e:services: programs in several languages and libraries, and the commands that people have, at
-// real trackers: all that docs/services.md promises. Refuses: to pass where a client could not be had.
+// real trackers: all that docs/reference/tracker-api.md promises. Refuses: to pass where a client could not
+// be had.
 
 import { execFile } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'

@@ -51,7 +51,7 @@ const readKeepalive = (text: string): number => {
 
 const command = newCommand(
   'npm run bench:cluster --',
-  'Measures three replicas: joins, refreshes, bytes, outages, moves, transfers; see docs/benchmarks.md.',
+  'Measures three replicas: joins, refreshes, bytes, outages, moves, transfers; see docs/performance/benchmarks.md.',
 )
   .option('--quick', 'two rounds, three kills')
   .option('--full', 'a transfer of ten million peers instead of one')

@@ -50,7 +50,7 @@ const readRows = (text: string): RowName[] =>
 
 const command = newCommand(
   'npm run bench:rivals --',
-  'Measures ours beside the physical limit and other trackers; see docs/benchmarks.md.',
+  'Measures ours beside the physical limit and other trackers; see docs/performance/benchmarks.md.',
 )
   .option('--quick', 'two minutes: the hot shape, fixed rates, joins and memory, few rounds')
   .option('--full', 'also ten million peers')

@@ -58,7 +58,7 @@ const readKinds = (text: string): Kind[] =>
 
 const command = newCommand(
   'npm run bench:flood --',
-  'What honest clients notice of a flood, beside other trackers; see docs/benchmarks.md.',
+  'What honest clients notice of a flood, beside other trackers; see docs/performance/benchmarks.md.',
 )
   .option('--seconds <n>', 'of each flood', wholeNumber(1, 600), 5)
   .option('--announces <n>', 'honest ones in each flood, at least: it lasts longer then', wholeNumber(0), 0)

@@ -1,6 +1,6 @@
 // `npm run bench:growth`: how a tracker grows: peers, torrents, one large swarm, replicas. What a peer costs
 // is a line through the measured sizes, and where the machine leaves it is said. Refuses: to guess beyond
-// them; docs/scale.md does that, and says so.
+// them; docs/performance/sizing.md does that, and says so.
 
 import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { tmpdir, totalmem } from 'node:os'
@@ -42,7 +42,7 @@ type Options = { most: number; rounds: number; save?: boolean; folder?: string; 
 
 const command = newCommand(
   'npm run bench:growth --',
-  'Answers, memory and disk from 10,000 peers on, and joins of 1 to 7 replicas; see docs/scale.md.',
+  'Answers, memory and disk from 10,000 peers on, and joins of 1 to 7 replicas; see docs/performance/sizing.md.',
 )
   .option('--most <peers>', 'no larger populations', wholeNumber(10_000), 50_000_000)
   .option('--rounds <n>', 'of each', wholeNumber(1), 3)

@@ -1,7 +1,7 @@
 # Three trackers and two peer agents on one machine, to try them out: docker compose -f manifests/compose.yaml up --build
 # Two networks: the replicas speak to each other on `replicas`, where no peer is; `peers` has the trackers and those who announce to
 # them. There all replicas answer to the name `tracker`, by which the agents find them. Nothing is reached from outside: behind
-# Docker's own translation of addresses every peer would seem to be the bridge (docs/running.md, "In a container").
+# Docker's own translation of addresses every peer would seem to be the bridge (docs/operations/docker.md).
 #
 #   docker compose -f manifests/compose.yaml cp film.mkv agent-0:/data/files/
 #   docker compose -f manifests/compose.yaml exec agent-0 node skep.ts agent publish /data/files/film.mkv    # prints a magnet link

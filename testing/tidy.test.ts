@@ -1,5 +1,5 @@
 // Style as a test: sizes, import walls, one door per dependency, banned words. What it finds names file and
-// line. Refuses: taste. What cannot be checked is in docs/style.md.
+// line. Refuses: taste. What cannot be checked is in docs/development/style.md.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'

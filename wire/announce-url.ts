@@ -2,7 +2,7 @@
 // path or query, and whoever has it is taken for its owner. So URLs that are handed on, in a .torrent file or
 // a magnet link, are stripped of it. Refuses: to guess what else in a URL could be a secret.
 
-/** A ticket (docs/private-tracker.md): 20 bytes in base64url. */
+/** A ticket (docs/operations/private-tracker.md): 20 bytes in base64url. */
 const TICKET = '[\\w-]{27}'
 const TICKET_IN_PATH = new RegExp(`^/t/(${TICKET})(?=/|$)`)
 const TICKET_IN_QUERY = new RegExp(`^t=(${TICKET})$`)

@@ -1,12 +1,12 @@
 // How a program on a local network finds trackers that nobody configured: it sends a question to the
 // cluster's multicast group, and the leader's sidecar answers by unicast. There is no key: whoever is on the
-// link can ask, and whoever is on the link can answer (docs/multicast.md). Never throws on bytes from
-// outside. Refuses: questions that are shorter than an answer may be, so that nothing is amplified; text that
-// is no plain name or URL, since it comes from strangers and is shown to people.
+// link can ask, and whoever is on the link can answer (docs/operations/lan-discovery.md). Never throws on
+// bytes from outside. Refuses: questions that are shorter than an answer may be, so that nothing is
+// amplified; text that is no plain name or URL, since it comes from strangers and is shown to people.
 //
 // Question and answer, bytes (all numbers big-endian):
-//   0 "skep" 4   4 version, 1   5 kind: 1 question, 2 answer   6 zero 2   8 transaction 4, any number, comes back
-//   question   12 zeros, up to 1,200 bytes in all; longer ones are read, too
+//   0 "skep" 4   4 version, 1   5 kind: 1 question, 2 answer   6 zero 2   8 transaction 4, any number, comes
+// back   question   12 zeros, up to 1,200 bytes in all; longer ones are read, too
 //   answer     12 a bencoded dictionary; 1,200 bytes in all at most. Unknown keys are to be passed over.
 // Keys of the dictionary:
 //   announce-list  as in BEP 12: a list of tiers, each a list of announce URLs, the leader's first

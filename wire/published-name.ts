@@ -1,5 +1,5 @@
-// Names of torrents as the typed service takes them (docs/services.md). Refuses: nothing; what cannot be a
-// name becomes one.
+// Names of torrents as the typed service takes them (docs/reference/tracker-api.md). Refuses: nothing; what
+// cannot be a name becomes one.
 
 /** Longest name that a tracker takes, bytes of UTF-8. */
 const NAME_MOST_BYTES = 255

@@ -1,6 +1,6 @@
-// How an agent that has a client key signs what it asks of a tracker (docs/private-tracker.md), and what the
-// tracker looks at again. HMAC-SHA-256 is an argument: node:crypto's. Refuses: to read key files; to know who
-// may do what.
+// How an agent that has a client key signs what it asks of a tracker (docs/operations/private-tracker.md),
+// and what the tracker looks at again. HMAC-SHA-256 is an argument: node:crypto's. Refuses: to read key
+// files; to know who may do what.
 //
 // Over UDP the signature is in the URL data (BEP 41) and covers the announce itself: its connection_id is
 // bound to the asker's address and to the time, so it is good nowhere else. Over HTTP each request has a time

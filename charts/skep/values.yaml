@@ -226,7 +226,7 @@ prometheusRule:
   # -- Alerts for the Prometheus operator.
   enabled: false
   # -- Page that each alert's runbook is a section of.
-  runbooks: docs/runbooks.md
+  runbooks: docs/kubernetes/runbooks.md
   # -- Labels by which Prometheus finds it.
   labels: {}
 
@@ -245,7 +245,7 @@ tests:
   # -- How long `helm test` waits for each URL to answer, seconds.
   patienceSeconds: 120
   k6:
-    # -- `helm test` also loads the cluster with k6, a program of its own that is pulled from `image` (docs/k6.md).
+    # -- `helm test` also loads the cluster with k6, a program of its own that is pulled from `image` (docs/performance/k6.md).
     enabled: false
     # -- Image with k6, as its makers publish it.
     image: grafana/k6:1.8.1

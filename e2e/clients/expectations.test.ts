@@ -1,12 +1,12 @@
-// The tables of docs/http.md say what the clients were seen to do. Refuses: to run a client; `npm run
-// e2e:clients` does.
+// The tables of docs/reference/http.md say what the clients were seen to do. Refuses: to run a client; `npm
+// run e2e:clients` does.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { FAILURES, REACTIONS, reactionsTable, SAID } from './expectations.ts'
 
-const lines = readFileSync(new URL('../../docs/http.md', import.meta.url), 'utf8').split('\n')
+const lines = readFileSync(new URL('../../docs/reference/http.md', import.meta.url), 'utf8').split('\n')
 const cells = (line: string): string[] =>
   line
     .split('|')

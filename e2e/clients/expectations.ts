@@ -1,6 +1,6 @@
 // What each real client makes of each failure: the data that `npm run e2e:clients` holds against the clients,
-// and of which the tables of docs/http.md are made. Refuses: what nobody measured; times are the clients' own
-// plans.
+// and of which the tables of docs/reference/http.md are made. Refuses: what nobody measured; times are the
+// clients' own plans.
 
 export type ClientName = 'libtorrent' | 'qbittorrent' | 'transmission' | 'rtorrent' | 'aria2'
 
@@ -71,7 +71,7 @@ export const REACTIONS: Record<Look, Record<ClientName, Reaction>> = {
 export type Transport = 'udp' | 'http'
 export type Failure = {
   readonly name: string
-  /** Its row in docs/http.md begins so. */
+  /** Its row in docs/reference/http.md begins so. */
   readonly cause: string
   readonly looks: Partial<Record<Transport, Look>>
 }
@@ -113,7 +113,7 @@ const COLUMNS: readonly (readonly [Look, string])[] = [
   ['unstored', 'answered, not stored'],
 ]
 
-/** Lines of the table of docs/http.md. */
+/** Lines of the table of docs/reference/http.md. */
 export function reactionsTable(): string[] {
   const line = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`
   return [

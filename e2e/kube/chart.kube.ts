@@ -160,7 +160,7 @@ describe('by Helm', () => {
     for (const helm of [helm4, helm3])
       await assert.rejects(
         render(helm, CHART),
-        /image.repository is empty: there is no image.*docs\/kubernetes.md/,
+        /image.repository is empty: there is no image.*docs\/kubernetes\/install.md/,
       )
   })
 
@@ -256,8 +256,8 @@ describe('by Helm', () => {
     })
   })
 
-  test('the operator may do what docs/kubernetes.md gives the reason for, and nothing else', () => {
-    const docs = readFileSync(join(ROOT, 'docs/kubernetes.md'), 'utf8')
+  test('the operator may do what docs/kubernetes/rbac.md gives the reason for, and nothing else', () => {
+    const docs = readFileSync(join(ROOT, 'docs/kubernetes/rbac.md'), 'utf8')
     const roles = standard.filter((o) => o.kind === 'ClusterRole' || o.kind === 'Role')
     const rules = roles.flatMap((o) => (o.rules as Rule[]).map((rule) => ({ of: o.metadata.name, ...rule })))
     for (const { of, apiGroups, resources, verbs } of rules) {
@@ -267,7 +267,7 @@ describe('by Helm', () => {
         of,
       )
       const row = `| ${resources.map((r) => `\`${r}\``).join(', ')} | ${verbs.join(', ')} |`
-      assert.ok(docs.includes(row), `docs/kubernetes.md has no row for ${of}: ${row}`)
+      assert.ok(docs.includes(row), `docs/kubernetes/rbac.md has no row for ${of}: ${row}`)
     }
     const operators = rules.filter((r) => r.of === 'ns-skep-operator')
     for (const { resources, verbs } of operators)
@@ -395,10 +395,14 @@ describe('by Helm', () => {
     const groups = at(one(all, 'PrometheusRule'), 'spec.groups') as { rules: Alert[] }[]
     const alerts = groups.flatMap((g) => g.rules)
     assert.ok(alerts.length > 15)
-    const docs = readFileSync(join(ROOT, 'docs/runbooks.md'), 'utf8')
+    const docs = readFileSync(join(ROOT, 'docs/kubernetes/runbooks.md'), 'utf8')
     for (const { alert, annotations } of alerts) {
       assert.equal(annotations.runbook_url, `https://runbooks.example/page#${alert.toLowerCase()}`)
-      assert.match(docs, new RegExp(`^#+ ${alert}$`, 'm'), `docs/runbooks.md has no section ${alert}`)
+      assert.match(
+        docs,
+        new RegExp(`^#+ ${alert}$`, 'm'),
+        `docs/kubernetes/runbooks.md has no section ${alert}`,
+      )
     }
     JSON.parse(at(one(all, 'ConfigMap', 'skep-dashboard'), 'data')!['skep.json' as never])
     assert.equal(all.filter((o) => o.kind === 'ServiceMonitor').length, 2)

@@ -41,7 +41,7 @@ test('everything that skep.ts may load is in the image', () => {
   }
   assert.ok(seen.size > 80, `only ${seen.size} files were looked at`)
   // Read by developers' tools only; both say so when it is not there.
-  for (const known of ['load/bench/echo.c', 'docs/configuration.md']) missing.delete(known)
+  for (const known of ['load/bench/echo.c', 'docs/reference/configuration.md']) missing.delete(known)
   assert.deepEqual([...missing], [])
 })
 

@@ -1,5 +1,6 @@
 // A local network with a cluster on it: each replica on a host of its own with its sidecar, as
-// docs/multicast.md has it, and further hosts for whoever looks for it. Refuses: to tell anybody an address.
+// docs/operations/lan-discovery.md has it, and further hosts for whoever looks for it. Refuses: to tell
+// anybody an address.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -4,12 +4,13 @@
 // missing.
 
 import { spawnSync } from 'node:child_process'
-import { chmodSync, existsSync, mkdirSync, mkdtempSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { chmodSync, existsSync, mkdirSync, mkdtempSync, statSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { Model } from '../udp/model.ts'
+import { readConfigurationReference } from './checkout.ts'
 import { freePort, has, type Server, startServer } from './servers.ts'
 
 export const ECHO = 'echo'
@@ -89,8 +90,7 @@ const skepOf = (name: string, root: string, node: string): Contender => ({
 })
 
 /** Versions up to 0.3.0 do not know the option. */
-const defends = (root: string): boolean =>
-  readFileSync(join(root, 'docs/configuration.md'), 'utf8').includes('flood-threshold')
+const defends = (root: string): boolean => readConfigurationReference(root).includes('flood-threshold')
 
 const ours = skepOf(OURS, fileURLToPath(new URL('../..', import.meta.url)), process.execPath)
 

@@ -4,6 +4,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { readConfigurationReference } from '../bench/checkout.ts'
 import { baseWork } from '../bench/field.ts'
 import { type Server, startServer } from '../bench/servers.ts'
 import { Generator } from '../udp/generator.ts'
@@ -77,7 +78,7 @@ export async function enter(build: Build, cable: Cable, model: Model, folder: st
 }
 
 function commandOf({ root, node, xdp }: Build, { server }: Cable, folder: string): string[] {
-  const manual = readFileSync(join(root, 'docs/configuration.md'), 'utf8')
+  const manual = readConfigurationReference(root)
   return [
     ...['ip', 'netns', 'exec', server.namespace, node, join(root, 'skep.ts'), 'tracker'],
     ...['--host', server.address, '--data-dir', join(folder, server.device)],

@@ -1,6 +1,6 @@
 # Loads a tracker with k6 on Kubernetes, by k6-operator: kubectl apply -f testrun.yaml
 # A container of ours beside k6 speaks UDP for its scripts, and brings them along. Another scenario, target or rate:
-# localFile, TARGET, SECONDS and RATE. docs/k6.md tells what they mean.
+# localFile, TARGET, SECONDS and RATE. docs/performance/k6.md tells what they mean.
 apiVersion: k6.io/v1alpha1
 kind: TestRun
 metadata:

@@ -26,7 +26,7 @@ test('without an image of its own a cluster takes the one of the operator, and e
   assert.deepEqual(resource(own).spec, own)
   const [fault] = validate(bare({}))
   assert.equal(fault?.path, 'spec.image.repository')
-  assert.match(fault.message, /docs\/kubernetes\.md says how to build one/)
+  assert.match(fault.message, /docs\/kubernetes\/install\.md says how to build one/)
 })
 
 test('testdata/validate.txt', async () => {

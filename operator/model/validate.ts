@@ -273,7 +273,7 @@ const image = (s: Settled, say: Say): void => {
   if (s.image.repository === '')
     say(
       'spec.image.repository',
-      'must name the image, and the operator was not told of its own (--image-repository); there is none that everybody could pull: docs/kubernetes.md says how to build one',
+      'must name the image, and the operator was not told of its own (--image-repository); there is none that everybody could pull: docs/kubernetes/install.md says how to build one',
     )
 }
 

@@ -65,7 +65,7 @@ function conditions({ status }: TrackerCluster): Finding[] {
     if (type === 'Progressing') return is === 'True' ? [fair(words, '')] : []
     if (is === 'Unknown') return [fair(words, '')]
     if ((is === 'True') !== FEARED.includes(type)) return /Ready$/.test(type) ? [good(words)] : []
-    return [type === 'Degraded' ? fair(words, '') : bad(words, `docs/runbooks.md`)]
+    return [type === 'Degraded' ? fair(words, '') : bad(words, `docs/kubernetes/runbooks.md`)]
   })
 }
 

@@ -1,6 +1,7 @@
 // `npm run bench:answers -- PEERS ANSWERS`: what is ours of a join and of an answer, without socket, log or
 // thread: datagrams in memory, the packet code, `apply`. It does the same each time, so that callgrind can
-// count its instructions and cache misses (docs/benchmarks.md). Refuses: to stand for a whole tracker.
+// count its instructions and cache misses (docs/performance/benchmarks.md). Refuses: to stand for a whole
+// tracker.
 
 import { ANNOUNCE_BYTES } from '@skep/wire/udp-tracker.ts'
 import { Announcer } from '../swarm/announce.ts'

@@ -1,4 +1,4 @@
-// docs/configuration.md, from the table of options: `npm run docs` writes it.
+// docs/reference/configuration.md, from the table of options: `npm run docs` writes it.
 // Refuses: any fact about an option that is not in the table.
 
 import { writeFileSync } from 'node:fs'
@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { manualTables } from '@skep/cli/manual.ts'
 import { TABLE } from './table.ts'
 
-/** docs/configuration.md, whole. */
+/** docs/reference/configuration.md, whole. */
 export function configurationDocument(): string {
   const lines = [
     '# Configuration',
@@ -36,4 +36,4 @@ export function configurationDocument(): string {
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url))
-  writeFileSync(new URL('../../docs/configuration.md', import.meta.url), configurationDocument())
+  writeFileSync(new URL('../../docs/reference/configuration.md', import.meta.url), configurationDocument())

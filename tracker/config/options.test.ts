@@ -282,9 +282,9 @@ test('completions name every option, and the shells take them', () => {
   assert.throws(() => completion('tcsh'), UsageError)
 })
 
-test('docs/configuration.md is what the table says (npm run docs)', () => {
+test('docs/reference/configuration.md is what the table says (npm run docs)', () => {
   assert.equal(
-    readFileSync(new URL('../../docs/configuration.md', import.meta.url), 'utf8'),
+    readFileSync(new URL('../../docs/reference/configuration.md', import.meta.url), 'utf8'),
     configurationDocument(),
   )
 })

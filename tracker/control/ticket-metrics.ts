@@ -12,7 +12,7 @@ type Series = {
   readonly read: (ticket: Credential) => number
 }
 
-/** docs/metrics.md has the same. */
+/** docs/reference/metrics.md has the same. */
 export const TICKET_METRICS: readonly Series[] = [
   {
     ...{ name: 'skep_ticket_uploaded_bytes_total', kind: 'counter' },

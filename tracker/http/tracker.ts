@@ -484,7 +484,7 @@ export class HttpTracker {
     return true
   }
 
-  /** For now: clients come back soonest after a status that is no success (docs/http.md). */
+  /** For now: clients come back soonest after a status that is no success (docs/reference/http.md). */
   private unavailable(reason: string, why: Why = 'unavailable'): boolean {
     this.form?.failed(why, reason)
     this.status = UNAVAILABLE

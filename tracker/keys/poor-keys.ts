@@ -21,7 +21,7 @@ export function keyWarnings({ path, keys, found: { mode, uid } }: KeyFile): stri
   keys.forEach((key, i) => {
     if (guessBits(key) < BITS_LEAST)
       warnings.push(
-        `network key ${path}, line ${i + 1}: it can be guessed. Make one with: openssl rand -hex 32 (docs/running.md says how a key is changed while replicas run)`,
+        `network key ${path}, line ${i + 1}: it can be guessed. Make one with: openssl rand -hex 32 (docs/operations/cluster.md says how a key is changed while replicas run)`,
       )
   })
   return warnings

@@ -1,5 +1,5 @@
-// What the sidecar counts since its start, by name; docs/metrics.md lists the same. Refuses: labels that come
-// from the network.
+// What the sidecar counts since its start, by name; docs/reference/metrics.md lists the same. Refuses: labels
+// that come from the network.
 
 export const MULTICAST_COUNTERS = {
   received: 'Datagrams that came to the groups',

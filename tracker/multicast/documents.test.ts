@@ -1,5 +1,5 @@
-// docs/multicast.md has every option, and docs/metrics.md every metric and event of the sidecar. REWRITE=1
-// writes what is between the marks.
+// docs/operations/lan-discovery.md has every option, and docs/reference/metrics.md every metric and event of
+// the sidecar. REWRITE=1 writes what is between the marks.
 
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -23,17 +23,17 @@ function holds(file: string, lines: readonly string[]): void {
   else assert.equal(doc, wanted)
 }
 
-test('docs/multicast.md has the options as they are', () => {
+test('docs/operations/lan-discovery.md has the options as they are', () => {
   holds(
-    'multicast.md',
+    'operations/lan-discovery.md',
     manualTables(TABLE).map((line) => line.replace(/^## /, '### ')),
   )
 })
 
-test('docs/metrics.md has the metrics of the sidecar as they are', async () => {
+test('docs/reference/metrics.md has the metrics of the sidecar as they are', async () => {
   const registry = multicastMetrics(() => ({ counts: newCounts(), ready: true, links: 1, neighbours: 0 }))
   const metrics = await registry.getMetricsAsJSON()
-  holds('metrics.md', [
+  holds('reference/metrics.md', [
     '| metric | kind | meaning |',
     '| --- | --- | --- |',
     ...metrics.map(({ name, type, help }) => `| \`${name}\` | ${type} | ${help} |`),

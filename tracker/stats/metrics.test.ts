@@ -1,4 +1,4 @@
-// The metrics as Prometheus reads them, and docs/metrics.md, which must list exactly these.
+// The metrics as Prometheus reads them, and docs/reference/metrics.md, which must list exactly these.
 // `REWRITE=1 node --test tracker/stats/metrics.test.ts` writes the lists anew.
 
 import assert from 'node:assert/strict'
@@ -134,7 +134,7 @@ test('a silent replica thread leaves out its own metrics and nothing else', asyn
   }
 })
 
-const DOC = new URL('../../docs/metrics.md', import.meta.url)
+const DOC = new URL('../../docs/reference/metrics.md', import.meta.url)
 const BEGIN = '<!-- list: written by REWRITE=1 node --test tracker/stats/metrics.test.ts -->'
 
 function list(): string {
@@ -165,7 +165,7 @@ function list(): string {
   ].join('\n')
 }
 
-test('docs/metrics.md lists exactly what is exported', () => {
+test('docs/reference/metrics.md lists exactly what is exported', () => {
   const doc = readFileSync(DOC, 'utf8')
   const at = doc.indexOf(BEGIN)
   assert(at >= 0, 'the marker is missing')

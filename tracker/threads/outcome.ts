@@ -4,7 +4,7 @@
 
 import { WordRing } from './ring.ts'
 
-/** The three outcomes of a change (docs/architecture.md, "Three outcomes"). */
+/** The three outcomes of a change (docs/concepts/consistency.md, "Three outcomes"). */
 export const APPLIED = 1
 /** Never appended: the peer gets an error answer. */
 export const REFUSED = 2

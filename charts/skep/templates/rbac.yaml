@@ -1,5 +1,5 @@
 {{- /*
-What the operator may do, and nothing else: docs/kubernetes.md says why of each line. With operator.scope: namespace these are
+What the operator may do, and nothing else: docs/kubernetes/rbac.md says why of each line. With operator.scope: namespace these are
 Roles in the namespaces that it looks after, and it can see nothing of the others.
 */ -}}
 {{- define "skep.rules" -}}

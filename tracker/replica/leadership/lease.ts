@@ -1,6 +1,6 @@
-// The lease arithmetic (docs/architecture.md, "Lease"): until when may a replica answer reads from its own
-// table? Refuses: clocks and messages. All times are milliseconds of the monotonic clock of whoever's name
-// they carry.
+// The lease arithmetic (docs/concepts/consistency.md, "Lease"): until when may a replica answer reads from
+// its own table? Refuses: clocks and messages. All times are milliseconds of the monotonic clock of whoever's
+// name they carry.
 //
 // Every frame carries its sender's time and echoes the newest one it stepped from the other side in this
 // term. So a member knows: "at my time t they still took me for the leader", whatever their clocks say.

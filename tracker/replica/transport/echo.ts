@@ -1,5 +1,5 @@
 // The times that frames carry: which of another member's times we echo, and which of ours came back
-// (docs/architecture.md, "Lease"). Pure. Refuses: to count what proves nothing. A follower echoes its
+// (docs/concepts/consistency.md, "Lease"). Pure. Refuses: to count what proves nothing. A follower echoes its
 // leader's time only for frames that restarted its election timer, because the leader's lease rests on that
 // timer; a vote restarts it too, but whoever has only voted may vote again.
 
