@@ -251,6 +251,9 @@ export class Entry {
     try {
       const on = {
         complete: () => void this.completed(),
+        downloaded: () => {
+          if (this.kept.completedEvent === 'waiting') void this.note({ completedEvent: 'due' })
+        },
         note: this.diary.note,
         waits: (reason: string | null) => {
           this.blocked = reason
@@ -277,11 +280,13 @@ export class Entry {
       this.limitRun()
       tellAll(this.run, this.kept)
       const found = this.run.complete && this.run.torrent.seeding && this.kept.completedAt === null
-      if (this.runs) this.seek(contents.private, found && whole)
+      if (this.runs) this.seek(contents.private)
       this.run.found('manual', peersOf(this.kept.link))
       this.run.found('resume', this.kept.met)
-      // Trackers hear `completed` only of what was made or loaded here, not of files that were there.
-      if (found) await this.note({ completedAt: this.shared.now() })
+      // Trackers hear `completed` only of what was downloaded here, not of files that were there.
+      if (this.run.torrent.seeding && this.kept.completedEvent === 'waiting')
+        await this.note({ completedEvent: 'done', ...(found && { completedAt: this.shared.now() }) })
+      else if (found) await this.note({ completedAt: this.shared.now() })
     } catch (error) {
       this.anew ||= anew
       if (!opening.signal.aborted) this.fail(error as Error)
@@ -409,12 +414,14 @@ export class Entry {
   }
 
   /** By every way that it may go; one that a magnet link began goes on where it can. */
-  private seek(isPrivate: boolean, made = false): void {
+  private seek(isPrivate: boolean): void {
     const { infoHashes, seeking } = this
     if (seeking?.isPrivate === isPrivate && seeking.infoHashes.length === infoHashes.length) return
     seeking?.stop()
     this.seeking = seekPeers(this.shared, {
-      ...{ infoHashes, isPrivate, made, kept: this.kept },
+      ...{ infoHashes, isPrivate, kept: this.kept },
+      completed: this.owesCompleted,
+      onCompletedAcknowledged: () => this.note({ completedEvent: 'done' }),
       facts: () => factsOf(this.run, this.magnet?.connections.size ?? 0),
       found: (source, peers) => this.found(source, peers),
       changed: () => {
@@ -429,9 +436,13 @@ export class Entry {
     asks?.found(source, peers)
   }
 
+  private get owesCompleted(): boolean {
+    return this.kept.completedEvent === 'due' && this.run?.torrent.seeding === true
+  }
+
   private async completed(): Promise<void> {
+    if (this.owesCompleted) this.seeking?.completed()
     if (this.kept.completedAt !== null) return
-    this.seeking?.completed()
     this.shared.log.info({ torrent: this.kept.name }, 'complete')
     this.diary.note('complete')
     await this.note({ completedAt: this.shared.now() })

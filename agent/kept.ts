@@ -42,6 +42,11 @@ export type Kept = {
   /** Milliseconds since 1970. */
   readonly addedAt: number
   readonly completedAt: number | null
+  /**
+   * The state of the `completed` announce (BEP 3). `waiting`: the torrent has never had all its pieces.
+   * `due`: this agent downloaded the last one. `done`: a tracker acknowledged it, or the data was on disk.
+   */
+  readonly completedEvent: 'waiting' | 'due' | 'done'
   /** Ever, in earlier lives of the agent, too. */
   readonly downloadedBytes: number
   readonly uploadedBytes: number
@@ -65,6 +70,7 @@ export const NOTHING_SAID = {
   ...{ paused: false, untilMetadata: false, sequential: false, whole: false, origin: null },
   ...{ downLimit: null, upLimit: null, completedAt: null, downloadedBytes: 0, uploadedBytes: 0 },
   ...{ files: {}, met: [], peers: {}, labels: [] },
+  completedEvent: 'waiting',
 } satisfies Partial<Kept>
 
 /** Of a torrent of which no more is known, 20 bytes each, as in handshakes. */

@@ -2,6 +2,7 @@
 // clock for all torrents. Refuses: to find peers; they are handed in.
 
 import { randomBytes } from 'node:crypto'
+import { peerIdPrefix } from '@skep/wire/peer-id.ts'
 import type { Disk } from './disk/disk.ts'
 import type { HashPool } from './disk/hashing/pool.ts'
 import { type MagnetOptions, MagnetRun } from './magnet.ts'
@@ -46,9 +47,6 @@ function count(totals: Totals, { torrent }: TorrentRun): void {
   totals.bannedPeers += torrent.counts.banned
 }
 
-/** How clients say in their peer_id who they are: two letters and a version (BEP 20). */
-const CLIENT = '-SK0300-'
-
 export class Peers {
   readonly switchboard: Switchboard
   private readonly common: Common
@@ -67,7 +65,7 @@ export class Peers {
       down: new Bucket(),
       up: new Bucket(),
       self: {
-        peerId: Buffer.concat([Buffer.from(CLIENT, 'latin1'), randomBytes(12)]),
+        peerId: Buffer.concat([Buffer.from(peerIdPrefix(version), 'latin1'), randomBytes(12)]),
         ...{ client: `Skep ${version}`.trim(), name, port: 0 },
       },
       limits: options.torrentLimits ?? {},

@@ -53,6 +53,8 @@ export type RunOptions = StoreOptions & {
 export type RunEvents = {
   /** All that is wanted is here and written. */
   complete(): void
+  /** The last missing piece of the whole torrent was written. `complete` follows after the read-back. */
+  downloaded?(): void
   /** Before it runs: why its files cannot be looked at; null: they can be again. */
   waits?(reason: string | null): void
   /** What the .torrent file lacked of version 2 is known now. */
@@ -368,6 +370,7 @@ export class TorrentRun extends Swarm implements Home {
   private completed(): void {
     for (const connection of this.connections.values())
       introduce(connection, this.common.self, this.contents, true)
+    if (this.torrent.seeding) this.on.downloaded?.()
     this.proven()
   }
 }

@@ -44,8 +44,9 @@ export type SeekingOptions = {
   readonly infoHashes: readonly Uint8Array[]
   readonly kept: Pick<Kept, 'tiers' | 'trackers'>
   readonly isPrivate: boolean
-  /** It was made here, and no tracker has heard of it. */
-  readonly made: boolean
+  /** An earlier session finished the download, and no tracker has acknowledged `completed` yet. */
+  readonly completed: boolean
+  readonly onCompletedAcknowledged: () => Promise<void>
   readonly facts: () => Facts
   readonly found: (source: Source, peers: readonly Candidate[]) => void
   /** A tracker has said something new. */
@@ -67,7 +68,12 @@ export type Seeking = {
 /** Of a torrent that rests: nobody is looked for, and one of its trackers says now and then how it goes. */
 export function watchSwarm(
   { trackers, extraTrackers }: Shared,
-  { infoHashes, kept, isPrivate, changed }: Omit<SeekingOptions, 'made' | 'facts' | 'found'>,
+  {
+    infoHashes,
+    kept,
+    isPrivate,
+    changed,
+  }: Pick<SeekingOptions, 'infoHashes' | 'kept' | 'isPrivate' | 'changed'>,
 ): Seeking {
   const others = mayUse('other-trackers', isPrivate) ? extraTrackers : []
   let heard: readonly TrackerView[] = []
@@ -82,7 +88,7 @@ export function watchSwarm(
 
 export function seekPeers(shared: Shared, options: SeekingOptions): Seeking {
   const { trackers, dht, local, clusters, peers, extraTrackers } = shared
-  const { infoHashes, isPrivate, made, facts, found, changed } = options
+  const { infoHashes, isPrivate, completed, onCompletedAcknowledged, facts, found, changed } = options
   let { kept } = options
   let following: readonly Following[] = []
   const others = mayUse('other-trackers', isPrivate)
@@ -97,7 +103,9 @@ export function seekPeers(shared: Shared, options: SeekingOptions): Seeking {
   }
   const announced = trackers.add({
     ...{ peerId: peers.peerId, infoHashes, ...lists(), private: isPrivate },
-    ...{ completed: made, facts },
+    completed,
+    onCompletedAcknowledged,
+    facts,
     onPeers: (those) => found('tracker', those),
     onState() {
       changed()

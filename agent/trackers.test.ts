@@ -8,7 +8,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { startSmallTracker } from './finding/trackers/sim/tracker.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
@@ -37,8 +37,7 @@ test('a download is announced as completed, once; what was found to be there nev
     tracker.heard.filter((one) => one.port === port).map(({ event }) => event)
   assert.deepEqual(said(leecher.listenPort), ['started', 'completed', 'stopped'])
   assert.deepEqual(said(finder.listenPort), ['started', 'stopped'])
-  // To a tracker that knows it as a seeder already, `completed` would mean nothing.
-  assert.deepEqual(said(maker.listenPort), ['completed', 'stopped'])
+  assert.deepEqual(said(maker.listenPort), ['started', 'stopped'])
 })
 
 test('who adds a torrent again tells it of more trackers', async (t) => {
@@ -81,7 +80,7 @@ test('a ticket is used at its tracker, and is in nothing that is handed on', asy
   const file = await readFile(published.torrent, 'latin1')
   for (const text of [JSON.stringify([published, shown, exported]), atob(exported.torrent), file])
     assert.doesNotMatch(text, new RegExp(ticket))
-  await tracker.until(({ event }) => event === 'completed')
+  await tracker.until(({ event }) => event === 'started')
 
   // Somebody else's ticket does not come out of a torrent that was added with it, either.
   const other = await agent(there)
@@ -114,7 +113,7 @@ test('what is complete is not so again, neither after a restart nor where files 
   const { torrent } = await maker.link.ask({ command: 'export', torrent: infoHash })
   await tracker.until(() => true)
   await maker.stop()
-  assert.deepEqual(events(), ['completed 0', 'stopped 0'])
+  assert.deepEqual(events(), ['started 0', 'stopped 0'])
 
   const again = await agent(here, trackers)
   await tracker.until(() => true)
@@ -135,6 +134,76 @@ test('what is complete is not so again, neither after a restart nor where files 
   assert.equal(paused.progress, 1)
   await finder.stop()
   assert.deepEqual(events(), ['started 0', 'stopped 0'], 'where the files were there')
+})
+
+/** Publishes two files of two pieces each, and returns the commands of a second agent that downloads them. */
+async function swarmOfTwo(t: TestContext) {
+  const tracker = await startSmallTracker()
+  t.after(() => tracker.close())
+  const [here, home] = [await folder(t), await folder(t)]
+  const seeder = await agent(here)
+  const path = join(here, 'files/album')
+  await mkdir(path)
+  for (const name of ['a', 'b']) await writeFile(join(path, name), randomBytes(32_768))
+  const { infoHash } = await seeder.link.ask({ command: 'publish', path, version: 'v1' })
+  return {
+    tracker,
+    home,
+    infoHash,
+    magnet: `magnet:?xt=urn:btih:${infoHash}&x.pe=${seeder.peer}`,
+    start: () => agent(home, { trackers: [tracker.http] }),
+  }
+}
+
+test('`completed` is sent once, when the skipped files have been downloaded too', async (t) => {
+  const { tracker, home, infoHash, magnet, start } = await swarmOfTwo(t)
+  const events = (): string[] => tracker.heard.splice(0).map(({ event }) => event)
+  const partial = await start()
+  await partial.link.ask({ command: 'add', source: { kind: 'magnet', magnet: `${magnet}&so=0` } })
+  await until(partial.link, seeding)
+  await partial.stop()
+  assert.deepEqual(events(), ['started', 'stopped'])
+
+  const { link, stop } = await start()
+  await tracker.until(({ event }) => event === 'started')
+  await link.ask({ command: 'prioritize', torrent: infoHash, files: [{ file: 1, priority: 'normal' }] })
+  const peers = [magnet.split('x.pe=')[1]!]
+  await link.ask({ command: 'add-peers', torrent: infoHash, peers })
+  assert.equal((await tracker.until(({ event }) => event === 'completed')).left, 0)
+  await stop()
+  assert.deepEqual(events(), ['started', 'completed', 'stopped'])
+
+  // Repairing a damaged file is not a second download.
+  await writeFile(join(home, 'files/album/b'), Buffer.alloc(32_768))
+  const repairing = await start()
+  await tracker.until(({ event }) => event === 'started')
+  await repairing.link.ask({ command: 'add-peers', torrent: infoHash, peers })
+  await until(repairing.link, seeding)
+  await repairing.stop()
+  assert.deepEqual(events(), ['started', 'stopped'])
+})
+
+test('a `completed` that no tracker acknowledged is sent after a restart, once', async (t) => {
+  const { tracker, magnet, start } = await swarmOfTwo(t)
+  tracker.onHttp = (url, response) =>
+    url.includes('event=completed') && Boolean(response.writeHead(503).end())
+  const first = await start()
+  await first.link.ask({ command: 'add', source: { kind: 'magnet', magnet } })
+  await until(first.link, seeding)
+  await first.stop()
+  tracker.onHttp = () => false
+  for (const expected of ['completed', 'started']) {
+    tracker.heard.length = 0
+    const { stop } = await start()
+    const { url } = await tracker.until(() => true)
+    await stop()
+    assert.deepEqual(
+      tracker.heard.map(({ event }) => event),
+      [expected, 'stopped'],
+    )
+    // The agents of these tests have version 1.
+    assert.match(url, /peer_id=-SK1000-/)
+  }
 })
 
 test('a cluster that cannot take the name of the agent at first is told it again', async (t) => {

@@ -2,9 +2,11 @@
 // Refuses: to read files and to ask.
 
 import { randomBytes } from 'node:crypto'
+import { readFileSync } from 'node:fs'
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { harmless } from '@skep/cli/screen.ts'
 import type { Metainfo } from '@skep/wire/metainfo.ts'
+import { peerIdPrefix } from '@skep/wire/peer-id.ts'
 import type {
   Publication,
   PublishRequestSchema,
@@ -13,6 +15,10 @@ import type {
 import { publishedName } from '@skep/wire/published-name.ts'
 import { counted, size } from '@skep/wire/words.ts'
 import { hex } from './swarm.ts'
+
+const VERSION: string = JSON.parse(
+  readFileSync(new URL('../../package.json', import.meta.url), 'utf8'),
+).version
 
 /** `port`: of the client that seeds it, at the address that the call comes from. */
 export const publishRequest = (
@@ -25,7 +31,7 @@ export const publishRequest = (
     name: publishedName(metainfo.name),
     sizeBytes: BigInt(metainfo.sizeBytes),
     // That client announces itself, too, and is known again by address and port.
-    peerId: Uint8Array.from(Buffer.concat([Buffer.from('-SK0100-'), randomBytes(12)])),
+    peerId: Uint8Array.from(Buffer.concat([Buffer.from(peerIdPrefix(VERSION)), randomBytes(12)])),
     port,
     pieceLengthBytes: metainfo.pieceLengthBytes,
     filesCount: metainfo.filesCount,

@@ -59,7 +59,11 @@ export type Announce = {
   readonly signal: AbortSignal
   onPeers(peers: readonly Peer[]): void
   onExternalAddress(address: string): void
+  /** Called for each request. The promise resolves when it has ended, which may be after the announce has. */
+  onRequest(ended: Promise<unknown>): void
 }
+
+export const isUdp = (url: string): boolean => /^udp:/i.test(url)
 
 /** Why a URL is none that can be announced to; null: it is. */
 export function refusalOf(url: string): string | null {
@@ -102,17 +106,18 @@ async function announceAt(ways: Ways, what: What): Promise<Reply> {
   const resolved = await ways.reach.resolve(place)
   if (!resolved.ok) return { kind: 'silent', reason: resolved.reason }
   const { addresses } = resolved
-  const isUdp = /^udp:/i.test(what.url)
+  if (what.signal.aborted) return { kind: 'silent', reason: 'taken back' }
   // By HTTP many trackers that have nothing in common share the address of one front end.
-  if (isUdp) for (const address of addresses) ways.hosts.join(place.host, address)
+  if (isUdp(what.url)) for (const address of addresses) ways.hosts.join(place.host, address)
   const families = ([4, 6] as const).filter((one) => addresses.some((a) => a.includes(':') === (one === 6)))
-  const one = isUdp ? announceUdp : announceHttp
+  const one = isUdp(what.url) ? announceUdp : announceHttp
   const replies = what.infoHashes.flatMap((infoHash) =>
     families.map((family) => {
       const own = addresses.filter((address) => address.includes(':') === (family === 6))
       return one(ways, what, { infoHash, family, port: place.port, addresses: own })
     }),
   )
+  for (const reply of replies) what.onRequest(reply)
   return firstReply(replies)
 }
 
@@ -176,8 +181,7 @@ function announceUdp(ways: Ways, what: What, lane: Lane): Promise<Reply> {
     takeBack()
     resolve({ kind: 'silent', reason: 'taken back' })
   }
-  if (what.signal.aborted) end()
-  else what.signal.addEventListener('abort', end, { once: true })
+  what.signal.addEventListener('abort', end, { once: true })
   return promise
 }
 

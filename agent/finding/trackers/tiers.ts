@@ -200,7 +200,7 @@ export class Tiers {
   }
 
   /**
-   * Everything was just loaded, or made: those who know us as a leecher hear it at once, others as the first
+   * Everything was just loaded: those who know us as a leecher hear it at once, others as the first
    * that they hear of us.
    */
   completed(): void {
@@ -224,9 +224,11 @@ export class Tiers {
     )
   }
 
-  /** All who may know us, who must hear `stopped`; from now on nobody does. */
+  /** Ends the session. Returns copies of the trackers that may know this peer and must receive `stopped`. */
   leave(): Tracker[] {
-    const told = this.trackers.filter(({ joined, state }) => joined || state === 'asking')
+    const told = this.trackers
+      .filter(({ joined, state }) => joined || state === 'asking')
+      .map((tracker) => ({ ...tracker, owed: tracker.owed || this.completion === 'untold' }))
     for (const tracker of this.trackers) {
       tracker.joined = tracker.owed = false
       if (tracker.state === 'unusable' || tracker.state === 'failing') continue

@@ -203,3 +203,91 @@ test('where the tracker that knows us has gone, the next one hears that we leave
     ['stopped'],
   )
 })
+
+/** Holds back the first HTTP announce with this event. Resolves to the function that lets it be processed. */
+function holdFirst(tracker: SmallTracker, event: string): Promise<() => Promise<void>> {
+  return new Promise((resolve) => {
+    tracker.onHttp = (url, response) => {
+      if (!url.includes(`event=${event}`)) return false
+      tracker.onHttp = () => false
+      resolve(async () => void response.end(await (await fetch(new URL(url, tracker.http))).bytes()))
+      return true
+    }
+  })
+}
+
+/** A round trip of another torrent: announces that were not held back have arrived when it resolves. */
+async function roundTrip(trackers: Trackers, url: string): Promise<void> {
+  const answered = Promise.withResolvers<void>()
+  trackers.add(torrent([[url]], { infoHashes: [new Uint8Array(20)], onState: answered.resolve }))
+  await answered.promise
+}
+
+const eventsOf = ({ heard }: SmallTracker, hash = HASH): string[] =>
+  heard.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
+
+/** Adds a torrent; `answered` resolves with the first response of a tracker. */
+function session(trackers: Trackers, url: string, more: Partial<TorrentOptions> = {}) {
+  const { promise: answered, resolve: onState } = Promise.withResolvers<void>()
+  return { its: trackers.add(torrent([[url]], { ...more, onState })), answered }
+}
+
+for (const slow of ['started', 'stopped'])
+  test(`announces keep their order across a pause when the HTTP tracker is slow with ${slow}`, async () => {
+    const tracker = await small()
+    const trackers = agent([tracker.http])
+    const held = holdFirst(tracker, slow)
+    const first = session(trackers, tracker.http)
+    await (slow === 'started' ? held : first.answered)
+    void first.its.stop()
+    const release = await held
+    // A session that ends before it has announced sends nothing.
+    void session(trackers, tracker.http).its.stop()
+    const last = session(trackers, tracker.http)
+    await roundTrip(trackers, tracker.http)
+    await release()
+    await last.answered
+    assert.deepEqual(eventsOf(tracker), ['started', 'stopped', 'started'])
+  })
+
+test('`started` waits for the UDP retransmission of `stopped`, for each info-hash', async () => {
+  const tracker = await small()
+  const trackers = agent([tracker.udp])
+  const hybrid = { infoHashes: [HASH, SECOND] }
+  const first = session(trackers, tracker.udp, hybrid)
+  await first.answered
+  tracker.onUdp = (bytes) => {
+    if (!Buffer.from(bytes).includes(Buffer.from(SECOND))) return undefined
+    tracker.onUdp = () => undefined
+    return null
+  }
+  await first.its.stop()
+  await session(trackers, tracker.udp, hybrid).answered
+  assert.deepEqual(eventsOf(tracker, SECOND), ['started', 'stopped', 'started'])
+})
+
+test('a `completed` that is in flight during a pause is not repeated', async () => {
+  const tracker = await small()
+  const trackers = agent([tracker.http])
+  const first = session(trackers, tracker.http)
+  await first.answered
+  const held = holdFirst(tracker, 'completed')
+  first.its.completed()
+  const release = await held
+  void first.its.stop()
+  const second = session(trackers, tracker.http, { completed: true })
+  await release()
+  await second.answered
+  await trackers.stop()
+  assert.deepEqual(eventsOf(tracker), ['started', 'completed', 'stopped', 'started', 'stopped'])
+})
+
+test('a download that ends just before the session does sends `completed` before `stopped`', async () => {
+  const tracker = await small()
+  const trackers = agent([tracker.udp])
+  const { its, answered } = session(trackers, tracker.udp)
+  await answered
+  its.completed()
+  await trackers.stop()
+  assert.deepEqual(eventsOf(tracker), ['started', 'completed', 'stopped'])
+})

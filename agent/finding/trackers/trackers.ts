@@ -3,14 +3,14 @@
 // Refuses: trackers for browsers (no WebRTC here), and to name more than a tracker's host in what it shows or
 // logs: the rest of an announce URL may be somebody's ticket.
 
-import { once } from 'node:events'
 import { Agent } from 'node:http'
 import { Agent as SecureAgent } from 'node:https'
 import type { Peer } from '@skep/wire/compact.ts'
 import { watchMoves } from '../moves.ts'
 import { placeOf, type Reach } from '../reach.ts'
 import { TrackerRecords } from '../records.ts'
-import { announce, refusalOf, type Ways } from './announce.ts'
+import { announce, isUdp, refusalOf, type Ways } from './announce.ts'
+import { type Departure, Departures } from './departures.ts'
 import { Hosts } from './hosts.ts'
 import { Pace } from './pace.ts'
 import { Scrapes } from './scrapes.ts'
@@ -22,6 +22,9 @@ import { openUdpTrackers } from './udp.ts'
 const GOODBYE_MS = 4000
 /** Trackers that are tried in that time where the first is silent. */
 const GOODBYES_MOST = 3
+/** How long `stopped` waits for an earlier announce; longer for `completed`, which must not be repeated. */
+const IN_FLIGHT_MS = 1000
+const IN_FLIGHT_COMPLETED_MS = 2500
 /** Peers that are asked for at most. */
 const WANTED_MOST = 200
 /** Connections to one HTTP tracker, and how long one is kept without use. */
@@ -57,8 +60,10 @@ export type TorrentOptions = {
   readonly beside?: readonly (readonly string[])[]
   /** BEP 27: only one of its trackers at a time. */
   readonly private: boolean
-  /** All of it has just come, or was made here, and no tracker has heard so. */
+  /** An earlier session finished the download, and no tracker has acknowledged `completed` yet. */
   readonly completed?: boolean
+  /** A tracker acknowledged `completed`. May be called after `stop`, which waits for it. Must not reject. */
+  onCompletedAcknowledged?(): Promise<void>
   facts(): Facts
   onPeers(peers: readonly Peer[]): void
   /** Something of `view` is different. */
@@ -88,7 +93,7 @@ export type TorrentTrackers = {
   /** There is no tracker, it does not answer, or it knows nobody: other ways to peers are needed. */
   failing(): boolean
   view(): TrackerView[]
-  /** For good. Resolves when `stopped` was heard, or after some seconds. */
+  /** Ends the session. Resolves when each tracker has responded to `stopped` or timed out. */
   stop(): Promise<void>
 }
 
@@ -121,6 +126,7 @@ export function openTrackers(options: TrackersOptions): Trackers {
       port: options.port,
       pace: new Pace(clock),
     },
+    departures: new Departures(),
     onExternalAddress(address) {
       external.delete(address)
       external.add(address)
@@ -150,7 +156,8 @@ export function openTrackers(options: TrackersOptions): Trackers {
     async stop() {
       scrapes.stop()
       settle()
-      await Promise.all([...torrents].map((torrent) => torrent.stop()))
+      await within(GOODBYE_MS, Promise.all([...torrents].map((torrent) => torrent.stopForExit())))
+      for (const torrent of torrents) torrent.abort()
       udp.close()
       records.stop()
       for (const agent of Object.values(agents)) agent.destroy()
@@ -161,8 +168,19 @@ export function openTrackers(options: TrackersOptions): Trackers {
 type Shared = {
   readonly ways: Ways
   readonly pace: Pace
+  readonly departures: Departures
   port(): number
   onExternalAddress(address: string): void
+}
+
+/** One announce to one tracker. It consists of a request for each info-hash and address family. */
+type Exchange = {
+  readonly url: string
+  readonly event: Event
+  readonly reply: Promise<Reply>
+  /** Resolves when none of its requests is in flight or will be retransmitted. */
+  readonly settled: Promise<unknown>
+  abort(): void
 }
 
 class Torrent implements TorrentTrackers {
@@ -173,9 +191,15 @@ class Torrent implements TorrentTrackers {
   private readonly gone: () => void
   private readonly trackerIds = new Map<string, Map<string, string>>()
   private timer: NodeJS.Timeout | undefined
-  /** Ends what is under way. */
-  private readonly running = new AbortController()
+  /** `superseded`: it is leaving, and a later session of the torrent has begun. */
+  private phase: 'running' | 'leaving' | 'superseded' | 'aborted' = 'running'
   private leaving: Promise<void> | null = null
+  private readonly exiting = Promise.withResolvers<void>()
+  private readonly inFlight = new Set<Exchange>()
+  /** The latest announce to each tracker URL. */
+  private readonly latest = new Map<string, Pick<Exchange, 'event' | 'reply'>>()
+  /** The tracker URLs that acknowledged `completed`. */
+  private readonly acknowledged: Set<string>
 
   constructor(shared: Shared, options: TorrentOptions, gone: () => void) {
     this.shared = shared
@@ -187,6 +211,10 @@ class Torrent implements TorrentTrackers {
       silent: (url: string) => hosts.isSilent(shown(url)),
     }
     this.lists = [0, 1].map(() => new Tiers(options.private, Math.random, known))
+    const earlier = shared.departures.of(options.infoHashes)
+    for (const departure of earlier) departure.supersede()
+    // The previous session's `completed` may still be in flight.
+    this.acknowledged = (options.completed ? earlier.at(-1)?.acknowledged : undefined) ?? new Set()
     if (options.completed) for (const tiers of this.lists) tiers.completed()
     this.setTiers(options.tiers, options.beside)
   }
@@ -203,35 +231,101 @@ class Torrent implements TorrentTrackers {
   }
 
   stop(): Promise<void> {
-    this.leaving ??= this.leave().then(this.gone)
+    this.leaving ??= this.leave()
     return this.leaving
   }
 
-  /**
-   * Each that knows us hears it. For one that is silent the next of the list does: it may be another replica
-   * of the same tracker, and to any other it means nothing.
-   */
+  /** Like `stop`, but `stopped` waits only briefly for earlier announces. */
+  stopForExit(): Promise<void> {
+    this.exiting.resolve()
+    return this.stop()
+  }
+
+  /** Cancels all requests and sends no further ones. */
+  abort(): void {
+    this.phase = 'aborted'
+    for (const exchange of this.inFlight) exchange.abort()
+  }
+
+  /** Sends `stopped` to each tracker that may know this peer, and holds back later sessions meanwhile. */
   private async leave(): Promise<void> {
     clearTimeout(this.timer)
-    this.running.abort()
-    // Whoever asks for it to stop may know nothing of it soon.
+    this.phase = 'leaving'
+    // The caller may discard the torrent's state as soon as this returns.
     const facts = this.options.facts()
-    const told = this.lists.flatMap((tiers) => {
+    const goodbyes = this.lists.flatMap((tiers) => {
       const all = tiers.trackers.filter(({ state }) => state !== 'unusable').map(({ url }) => url)
-      return tiers.leave().map(({ url }) => [...new Set([url, ...all])].slice(0, GOODBYES_MOST))
+      const contacted = tiers.leave().filter(({ url }) => this.latest.has(url))
+      return contacted.map((tracker) => ({ tracker, done: this.sayGoodbye(tracker, all, facts) }))
     })
-    const signal = AbortSignal.timeout(GOODBYE_MS)
-    const late = once(signal, 'abort')
-    const heard = Promise.all(
-      told.map(async (urls) => {
-        for (const url of urls) {
-          await new Promise<void>((go) => this.shared.pace.take(shown(url), 'leaving', go))
-          const own = AbortSignal.any([signal, AbortSignal.timeout(Math.ceil(GOODBYE_MS / urls.length))])
-          if (signal.aborted || (await this.say(url, 'stopped', own, facts)).kind !== 'silent') return
-        }
+    // Any other tracker may be a replica with the same swarm, so all of them wait for a short time.
+    const grace = Promise.all(
+      goodbyes.map(({ tracker, done }) => within(tracker.joined ? GOODBYE_MS : SILENT_MS, done)),
+    )
+    const departure: Departure = {
+      acknowledged: this.acknowledged,
+      supersede: () => {
+        if (this.phase === 'leaving') this.phase = 'superseded'
+      },
+      cleared: async (url) => {
+        const isSame = (other: { readonly url: string }): boolean => shown(other.url) === shown(url)
+        await Promise.all([
+          grace,
+          ...goodbyes.filter(({ tracker }) => isSame(tracker)).map(({ done }) => done),
+        ])
+        await Promise.all([...this.inFlight].filter(isSame).map(({ settled }) => settled))
+      },
+    }
+    const remove = this.shared.departures.add(this.options.infoHashes, departure)
+    for (const exchange of this.inFlight)
+      if (!goodbyes.some(({ tracker }) => tracker.url === exchange.url)) exchange.abort()
+    await Promise.all(goodbyes.map(({ done }) => done))
+    void Promise.all([...this.inFlight].map(({ settled }) => settled))
+      .then(remove)
+      .then(this.gone)
+  }
+
+  /**
+   * Sends a pending `completed`, then `stopped`. If the tracker does not respond, `stopped` goes to the next
+   * of `others`: that may be a replica of the same tracker, and any other tracker ignores it.
+   */
+  private async sayGoodbye({ url, owed }: Tracker, others: readonly string[], facts: Facts): Promise<void> {
+    const isSettled = await this.drain(url)
+    const { event, reply } = this.latest.get(url)!
+    const isUnsent = owed && event !== 'completed' && !this.acknowledged.has(url)
+    if (isUnsent && isSettled && (await reply).kind === 'answered' && this.phase !== 'aborted') {
+      this.send(url, 'completed', facts)
+      await this.drain(url)
+    }
+    const urls = [...new Set([url, ...others])].slice(0, GOODBYES_MOST)
+    const timeoutMs = Math.ceil(GOODBYE_MS / urls.length)
+    for (const next of urls) {
+      await new Promise<void>((go) => this.shared.pace.take(shown(next), 'leaving', go))
+      // A later session may have announced to the other trackers by now.
+      if (this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)) return
+      const stopped = this.send(next, 'stopped', facts)
+      if (isUdp(next)) void within(timeoutMs, stopped.settled).then(stopped.abort)
+      if (((await within(timeoutMs, stopped.reply))?.kind ?? 'silent') !== 'silent') return
+    }
+  }
+
+  /**
+   * Waits for the announces in flight to a tracker; returns whether all have ended. UDP requests are
+   * cancelled after a short time. Cancelling an HTTP request would not keep the tracker from processing it
+   * later, so it is awaited until it times out, unless the process is exiting.
+   */
+  private async drain(url: string): Promise<boolean> {
+    const pending = (): Exchange[] => [...this.inFlight].filter((exchange) => exchange.url === url)
+    await Promise.all(
+      pending().map(async ({ event, settled, abort }) => {
+        if (!isUdp(url)) await Promise.race([settled, this.exiting.promise])
+        await within(event === 'completed' ? IN_FLIGHT_COMPLETED_MS : IN_FLIGHT_MS, settled)
+        if (!isUdp(url)) return
+        abort()
+        await settled
       }),
     )
-    await Promise.race([heard, late])
+    return pending().length === 0
   }
 
   setTiers(tiers: Urls, beside: Urls = [], anew: readonly string[] = []): void {
@@ -267,14 +361,13 @@ class Torrent implements TorrentTrackers {
 
   /** Does what is due, and comes again when something will be. */
   private turn(): void {
-    const { signal } = this.running
-    if (signal.aborted) return
+    if (this.phase !== 'running') return
     const nowMs = performance.now()
     const facts = this.options.facts()
     for (const tiers of this.lists)
       for (const ask of tiers.due(nowMs, facts))
         this.shared.pace.take(shown(ask.tracker.url), facts.left > 0 ? 'leecher' : 'seeder', () => {
-          if (!signal.aborted) void this.ask(tiers, ask)
+          if (this.phase === 'running') void this.ask(tiers, ask)
         })
     // Those that left at once have been here meanwhile.
     clearTimeout(this.timer)
@@ -285,37 +378,65 @@ class Torrent implements TorrentTrackers {
   }
 
   private async ask(tiers: Tiers, ask: Ask): Promise<void> {
-    const { signal } = this.running
+    const { url, joined } = ask.tracker
     tiers.asked(ask.tracker, performance.now())
     this.turn()
-    const reply = await this.say(ask.tracker.url, ask.event, signal)
-    if (signal.aborted) return
+    for (const departure of this.shared.departures.of(this.options.infoHashes)) await departure.cleared(url)
+    if (this.phase !== 'running') return
+    const isRepeat = ask.event === 'completed' && this.acknowledged.has(url)
+    const event = !isRepeat ? ask.event : joined ? '' : 'started'
+    const reply = await this.send(url, event, this.options.facts()).reply
+    if (this.phase !== 'running') return
     tiers.heard(ask, reply, performance.now(), this.options.facts())
     this.options.onState?.()
     this.turn()
   }
 
-  private async say(
-    url: string,
-    event: Event,
-    signal: AbortSignal,
-    facts = this.options.facts(),
-  ): Promise<Reply> {
+  private send(url: string, event: Event, facts: Facts): Exchange {
     const { ways, port, onExternalAddress } = this.shared
-    const { infoHashes, peerId, onPeers } = this.options
+    const { infoHashes, peerId, onPeers, onCompletedAcknowledged } = this.options
     let trackerIds = this.trackerIds.get(url)
     if (trackerIds === undefined) this.trackerIds.set(url, (trackerIds = new Map()))
     const late = setTimeout(() => ways.hosts.setSilent(shown(url), true), SILENT_MS)
-    const reply = await announce(ways, {
-      ...{ url, infoHashes, peerId, port: port(), event, facts, signal, trackerIds },
+    const cancel = new AbortController()
+    const requests: Promise<unknown>[] = []
+    const reply = announce(ways, {
+      url,
+      infoHashes,
+      peerId,
+      port: port(),
+      event,
+      facts,
+      signal: cancel.signal,
+      trackerIds,
       private: this.options.private,
-      ...{ onPeers, onExternalAddress },
       numwant: event === 'stopped' ? 0 : Math.min(WANTED_MOST, facts.wanted),
+      onPeers: (peers) => this.phase === 'running' && onPeers(peers),
+      onExternalAddress,
+      onRequest: (request) => requests.push(request),
     })
-    clearTimeout(late)
-    if (!signal.aborted) ways.hosts.setSilent(shown(url), reply.kind === 'silent')
-    return reply
+    const settled = reply.then(async ({ kind }) => {
+      clearTimeout(late)
+      if (!cancel.signal.aborted) ways.hosts.setSilent(shown(url), kind === 'silent')
+      if (event === 'completed' && kind === 'answered') {
+        this.acknowledged.add(url)
+        await onCompletedAcknowledged?.()
+      }
+      await Promise.all(requests)
+      this.inFlight.delete(exchange)
+    })
+    const exchange: Exchange = { url, event, reply, settled, abort: () => cancel.abort() }
+    this.inFlight.add(exchange)
+    this.latest.set(url, { event, reply })
+    return exchange
   }
+}
+
+/** Resolves to the promise's value, or to undefined after `ms` milliseconds. */
+function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+  const timeout = Promise.withResolvers<undefined>()
+  const timer = setTimeout(() => timeout.resolve(undefined), ms)
+  return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))
 }
 
 const shown = (url: string): string => {
