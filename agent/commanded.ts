@@ -31,7 +31,10 @@ export type CommandedOptions = {
   readonly room: Room
   /** For a URL that the user gave. */
   readonly reach: (url: string) => Reach
-  readonly shared: Pick<Shared, 'peers' | 'dht' | 'keeping' | 'extraTrackers' | 'signer' | 'now' | 'log'>
+  readonly shared: Pick<
+    Shared,
+    'peers' | 'dht' | 'keeping' | 'extraTrackers' | 'signer' | 'now' | 'log' | 'userAgent'
+  >
   readonly name: string
   readonly version: string
   /** Of the trackers in `extraTrackers`. */
@@ -147,7 +150,7 @@ export class Commanded implements Controlled {
   }: Of<'add'>): Promise<Result> {
     const { session, places, downloadDir, reach } = this.o
     const into = await places.inside(folder ?? downloadDir)
-    const found = await findSource(source, reach)
+    const found = await findSource(source, reach, this.o.shared.userAgent)
     return await session.add(found, {
       ...{ folder: into, sequential, trackers, labels, whole: false },
       ...{ paused: start === 'paused', untilMetadata: start === 'metadata' },

@@ -10,15 +10,15 @@ import { Diary } from './diary.ts'
 import { hindrance, piecesThere, removeFiles } from './disk/moving.ts'
 import { renamedPath } from './disk/renaming.ts'
 import { makeFolder } from './files.ts'
-import { hashesOf, type Kept } from './kept.ts'
+import { hashesOf, type Kept, withFileUrls } from './kept.ts'
 import type { MagnetRun } from './magnet.ts'
 import { mediaOf } from './reading.ts'
 import { NOT_KNOWN, notMoved, RESTS } from './refusals.ts'
 import { countsOf, fileRows, peerRows, pieceMap, torrentRow, trackerRows, unlessSame } from './rows.ts'
 import type { TorrentRun } from './run.ts'
-import { factsOf, metBy, type Seeking, seekPeers, watchSwarm } from './seeking.ts'
+import { addDhtNodes, factsOf, metBy, type Seeking, seekPeers, watchSwarm } from './seeking.ts'
 import type { Shared } from './shared.ts'
-import { filesOf, peersOf, torrentOf } from './sources.ts'
+import { type Found, fetchExactSource, filesOf, peersOf, torrentOf } from './sources.ts'
 import type { Candidate, Source } from './torrent/events.ts'
 import {
   candidateOf,
@@ -35,7 +35,7 @@ import {
 type Priorities = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
 
 /** Of a magnet link there are no piece layers at first. */
-type Known = Contents & Partial<Pick<Metainfo, 'pieceLayers'>>
+type Known = Contents & Partial<Pick<Metainfo, 'pieceLayers' | 'nodes'>>
 
 export class Entry {
   kept: Kept
@@ -93,6 +93,7 @@ export class Entry {
     this.kept = { ...this.kept, ...changed }
     this.row = null
     if (changed.trackers !== undefined) this.seeking?.tell(this.kept)
+    if (changed.webSeeds !== undefined) this.run?.webSeeds?.add(changed.webSeeds)
     if (!this.removed) await this.shared.keeping.save(this.kept)
   }
 
@@ -188,26 +189,69 @@ export class Entry {
     })
     this.seek(false)
     this.magnet.found('manual', peersOf(link))
+    const { reach, userAgent } = this.shared
+    const options = { reach, userAgent, signal: this.magnet.signal }
+    void fetchExactSource(link, options, (reason) => this.diary.note('source', reason)).then(
+      (found) => found && this.learnt(found),
+    )
   }
 
-  private async learnt(contents: Contents): Promise<void> {
-    const { infoHash, tiers, link, untilMetadata } = this.kept
+  /** Peers have sent the metadata, or the link's `xs` URL has delivered the .torrent file. */
+  private async learnt(source: Contents | Found): Promise<void> {
     try {
-      await this.shared.keeping.saveTorrent(infoHash, torrentOf(contents, tiers))
+      if ('file' in source) await this.supply(source, false)
+      else await this.setMetadata(source, torrentOf(source, this.kept.tiers), () => ({}))
     } catch (error) {
-      this.fail(error as Error)
-      return
+      if (this.contents === null) this.fail(error as Error)
+      else this.shared.log.warn({ torrent: this.kept.name }, (error as Error).message)
     }
-    const names = this.shared.namesFor(this.kept.folder, contents)
-    this.contents = contents
-    await this.note({
-      names,
-      ...{ name: contents.name, paused: this.kept.paused || untilMetadata, files: filesOf(link, contents) },
-      infoHashV2: contents.infoHashV2?.toHex() ?? null,
+  }
+
+  /**
+   * Takes the metadata, trackers and web seeds of a magnet link from its .torrent file. Resolves with false
+   * if the metadata is already known. Rejects with `Refusal`.
+   */
+  supply(found: Found, replaceTrackers: boolean, changed: Partial<Kept> = {}): Promise<boolean> {
+    const { contents, bytes } = found.file!
+    return this.setMetadata(contents, bytes, () => {
+      // Discovery restarts with the file's trackers. A private torrent drops the peers found so far (BEP 27).
+      this.seeking?.stop()
+      this.seeking = null
+      if (contents.private && this.magnet !== null) {
+        this.shared.peers.closeMagnet(this.magnet)
+        this.magnet = null
+      }
+      return { ...withFileUrls(this.kept, found, replaceTrackers), ...changed }
     })
-    this.shared.log.info({ torrent: contents.name }, 'peers have told what the torrent holds')
-    this.diary.note('learnt')
-    await this.settle()
+  }
+
+  /** Runs in turn with `settle`, so the first of several sources wins. `accepted` is called only for it. */
+  private setMetadata(contents: Known, torrent: Uint8Array, accepted: () => Partial<Kept>): Promise<boolean> {
+    if (this.contents !== null) return Promise.resolve(false)
+    const done = this.turn.then(async () => {
+      if (this.contents !== null || this.ended) return false
+      await this.shared.keeping.saveTorrent(this.kept.infoHash, torrent)
+      const { folder, link, paused, untilMetadata } = this.kept
+      const names = this.shared.namesFor(folder, contents)
+      this.contents = contents
+      this.failure = null
+      this.shared.log.info({ torrent: contents.name }, 'metadata received')
+      this.diary.note('learnt')
+      const saved = this.change({
+        names,
+        name: contents.name,
+        paused: paused || untilMetadata,
+        files: filesOf(link, contents),
+        infoHashV2: contents.infoHashV2?.toHex() ?? null,
+        ...accepted(),
+      })
+      // Queued behind this turn.
+      void this.settle()
+      await saved
+      return true
+    })
+    this.turn = done.then(() => {}).catch(() => {})
+    return done
   }
 
   /** Of version 2: with them the .torrent file is whole, for us after a restart, and for whoever gets it. */
@@ -267,7 +311,7 @@ export class Entry {
         ...{ infoHashes, contents, folder, from, on, anew, names, whole: whole && !anew, magnet },
         ...{ wanted: wantedFiles(contents, this.kept.files), readOnly: origin !== null },
         pieceLayers: contents.pieceLayers,
-        webSeeds: { urls: this.kept.webSeeds, reach: this.shared.reach },
+        webSeeds: { urls: this.kept.webSeeds, reach: this.shared.reach, userAgent: this.shared.userAgent },
         stateFile: this.shared.keeping.statePath(this.kept.infoHash),
         signal: opening.signal,
         progress: (count, all) => {
@@ -281,6 +325,7 @@ export class Entry {
       tellAll(this.run, this.kept)
       const found = this.run.complete && this.run.torrent.seeding && this.kept.completedAt === null
       if (this.runs) this.seek(contents.private)
+      if (this.runs) addDhtNodes(this.shared, contents)
       this.run.found('manual', peersOf(this.kept.link))
       this.run.found('resume', this.kept.met)
       // Trackers hear `completed` only of what was downloaded here, not of files that were there.
@@ -496,6 +541,7 @@ export class Entry {
       ...(wants('files') && { files: contents === null ? [] : this.fileRows(contents) }),
       ...(wants('peers') && { peers: run === null ? [] : peerRows(run, kept) }),
       ...(wants('trackers') && { trackers: trackerRows(this.seeking?.trackers() ?? [], this.shared.now()) }),
+      ...(wants('trackers') && { webSeeds: run?.webSeeds?.view ?? [] }),
       ...(wants('log') && { log: this.diary.lines }),
       ...(wants('pieces') && contents !== null && pieceMap(contents, run, this.rested)),
     }

@@ -98,6 +98,25 @@ export function withTrackers(
   return { trackers: [...trackers, ...newNamed], tiers: [...tiers, ...further] }
 }
 
+/**
+ * The trackers and web seeds of a magnet link after its .torrent file has arrived. Those of the file come
+ * first. With `replace`, the link's trackers are dropped if the file has any.
+ */
+export function withFileUrls(
+  kept: Kept,
+  { tiers, webSeeds }: Pick<Kept, 'tiers' | 'webSeeds'>,
+  replace: boolean,
+): Pick<Kept, 'tiers' | 'webSeeds'> {
+  const more = replace && tiers.length > 0 ? null : withTrackers({ ...kept, tiers }, [], kept.tiers)
+  return { tiers: more?.tiers ?? tiers, webSeeds: [...new Set([...webSeeds, ...kept.webSeeds])] }
+}
+
+/** `kept.webSeeds` followed by the new ones of `urls`, or null if none is added. */
+export function withWebSeeds({ webSeeds }: Kept, urls: readonly string[]): string[] | null {
+  const all = [...new Set([...webSeeds, ...urls])].slice(0, URLS_MOST)
+  return all.length > webSeeds.length ? all : null
+}
+
 /** Torrents whose files are read at once. */
 const READS_AT_ONCE = 16
 const NAME = /^([0-9a-f]{40})\.json$/

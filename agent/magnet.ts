@@ -35,6 +35,9 @@ export class MagnetRun extends Swarm<MetadataEvent> implements Home {
   readonly memory = Buffer.alloc(0)
   private readonly options: MagnetOptions
   private readonly effects: MetadataEffects
+  private readonly left = new AbortController()
+  /** Aborts when this run ends. */
+  readonly signal = this.left.signal
 
   constructor(options: MagnetOptions, common: Common) {
     const { infoHashV1, infoHashV2 } = options
@@ -63,6 +66,7 @@ export class MagnetRun extends Swarm<MetadataEvent> implements Home {
   /** Its peers are somebody else's from now on, to be kept or closed. */
   override leave(): PeerConnection[] {
     super.leave()
+    this.left.abort()
     const connections = [...this.connections.values()]
     this.connections.clear()
     return connections

@@ -56,11 +56,13 @@ export async function openWays({ config, isDefault, version, log, ends }: Openin
   ends.push(() => peers.stop())
   const found = await openFound(config.dataDir, config.trackers, log)
   const names = newNames({ saved: found.names, onFound: found.onName })
+  const userAgent = `Skep/${version}`
   const trackers = openTrackers({
     reach: newReach(config.trackers, undefined, names),
     key: randomInt(2 ** 32 - 1),
     port: () => peers.port,
-    ...{ userAgent: `Skep/${version}`, signer },
+    userAgent,
+    signer,
   })
   ends.push(() => trackers.stop())
   const local = config.lsd ? openLocal({ port: () => peers.port }) : null
@@ -70,6 +72,7 @@ export async function openWays({ config, isDefault, version, log, ends }: Openin
   return {
     ...{ log, peers, trackers, signer, local, clusters, now: Date.now },
     reach: newReach(config.trackers),
+    userAgent,
     dht: await findDht({ config, isDefault, version, log, ends }, peers),
     keeping: new KeptTorrents(config.dataDir),
     extraTrackers: config.trackers,

@@ -8,7 +8,7 @@ import { decodeMetadata, EXTENDED, encodePex } from '@skep/wire/extensions.ts'
 import { LEAF_BYTES } from '@skep/wire/merkle.ts'
 import { MESSAGE } from '@skep/wire/peer-wire.ts'
 import { openStore, type Store, type StoreEvents, type StoreOptions } from './disk/store.ts'
-import { mayTellOf, type Reach } from './finding/reach.ts'
+import { mayTellOf } from './finding/reach.ts'
 import { Hashes, sumsOf } from './hashes.ts'
 import type { MagnetRun } from './magnet.ts'
 import { introduce, tellInfo } from './net/extensions.ts'
@@ -23,7 +23,7 @@ import { handOver } from './torrent/hand-over.ts'
 import { PieceRoots } from './torrent/piece-roots.ts'
 import { expects, step } from './torrent/step.ts'
 import { newTorrent, type Torrent } from './torrent/torrent.ts'
-import { WebSeeds } from './web-seeds/web-seeds.ts'
+import { WebSeeds, type WebSeedsOptions } from './web-seeds/web-seeds.ts'
 
 const CHANGED = 'its files have changed since it was published'
 
@@ -46,7 +46,7 @@ export type RunOptions = StoreOptions & {
   /** Of a .torrent file of version 2: see `Metainfo`; what is not there is asked of peers. */
   readonly pieceLayers?: ReadonlyMap<string, Uint8Array> | undefined
   /** Web servers that have it, too (BEP 19), and where they may lead. */
-  readonly webSeeds?: { readonly urls: readonly string[]; readonly reach: Reach }
+  readonly webSeeds?: Pick<WebSeedsOptions, 'urls' | 'reach' | 'userAgent'>
   readonly on: RunEvents
 }
 
@@ -110,9 +110,7 @@ export class TorrentRun extends Swarm implements Home {
       sha1: (bytes) => hash('sha1', bytes),
     })
     const { contents, infoHashes, webSeeds } = options
-    this.webSeeds = webSeeds?.urls.length
-      ? new WebSeeds({ ...webSeeds, contents, infoHash: infoHashes[0]! }, this)
-      : null
+    this.webSeeds = webSeeds ? new WebSeeds({ ...webSeeds, contents, infoHash: infoHashes[0]! }, this) : null
   }
 
   // Events in.

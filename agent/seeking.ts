@@ -2,6 +2,7 @@
 // Refuses: to wait until all have heard that it rests.
 
 import { withTickets } from '@skep/wire/announce-url.ts'
+import type { Metainfo } from '@skep/wire/metainfo.ts'
 import type { Following } from './finding/dht/dht.ts'
 import type { Facts } from './finding/trackers/tiers.ts'
 import type { TrackerView } from './finding/trackers/trackers.ts'
@@ -14,6 +15,7 @@ import { mayUse } from './torrent/ways.ts'
 
 /** Peers that are of use at once: so many more are asked for while there are fewer. */
 const PEERS_WANTED = 50
+const MAX_DHT_NODES = 20
 
 /** What a tracker is told of a torrent whose size is not known: it is no seeder. */
 const LEFT_ASSUMED_BYTES = 16 * 1024
@@ -84,6 +86,18 @@ export function watchSwarm(
     changed()
   })
   return { infoHashes: [], isPrivate, trackers: () => heard, completed: () => {}, tell: () => {}, stop }
+}
+
+/** Pings the DHT nodes that a .torrent file lists (BEP 5), as far as `Reach` allows their addresses. */
+export function addDhtNodes(
+  { dht, reach }: Shared,
+  torrent: Pick<Metainfo, 'private'> & Partial<Pick<Metainfo, 'nodes'>>,
+): void {
+  if (dht === null || !mayUse('dht', torrent.private)) return
+  for (const node of torrent.nodes?.slice(0, MAX_DHT_NODES) ?? [])
+    void reach.resolve(node).then((resolved) => {
+      for (const address of resolved.ok ? resolved.addresses.slice(0, 2) : []) dht.addNode(address, node.port)
+    })
 }
 
 export function seekPeers(shared: Shared, options: SeekingOptions): Seeking {

@@ -11,7 +11,7 @@ import { type Neighbour, namesBeside } from './beside.ts'
 import { Refusal } from './control/refusal.ts'
 import { Entry } from './entry.ts'
 import { readWhole, writeWhole } from './files.ts'
-import { type Kept, NOTHING_SAID, withTrackers } from './kept.ts'
+import { type Kept, NOTHING_SAID, withTrackers, withWebSeeds } from './kept.ts'
 import { STOPS } from './refusals.ts'
 import type { Shared, Ways } from './shared.ts'
 import { type Found, readTorrent } from './sources.ts'
@@ -116,13 +116,8 @@ export class Session {
     const infoHash = (infoHashV1 ?? infoHashV2!.subarray(0, INFO_HASH_BYTES)).toHex()
     while (this.leaving.has(infoHash)) await this.leaving.get(infoHash)
     if (this.stopped) throw STOPS()
-    const known = this.entries.get(infoHash)
-    if (known !== undefined) {
-      // A private torrent has new trackers from the user alone.
-      const more = withTrackers(known.kept, options.trackers, known.contents?.private === true ? [] : tiers)
-      if (more !== null) await known.change(more)
-      return { infoHash, name: known.kept.name, known: true }
-    }
+    const [known, ...duplicates] = this.matching(found)
+    if (known !== undefined) return await this.addAgain(known, duplicates, found, options)
     if (this.entries.size >= TORRENTS_MOST)
       throw new Refusal('busy', `there are ${TORRENTS_MOST} torrents: remove some first`)
     const { folder, untilMetadata, sequential, whole, origin = null } = options
@@ -147,6 +142,46 @@ export class Session {
     }
     void entry.settle()
     return { infoHash, name, known: false }
+  }
+
+  /** The entries for this torrent, those with metadata first. Either hash identifies a hybrid torrent. */
+  private matching({ infoHashV1, infoHashV2 }: Found): Entry[] {
+    const [v1, v2] = [infoHashV1?.toHex(), infoHashV2?.toHex()]
+    const keys = [v1, v2?.slice(0, 2 * INFO_HASH_BYTES)]
+    const matches = ({ kept, contents }: Entry): boolean =>
+      keys.includes(kept.infoHash) ||
+      (v1 === undefined && kept.infoHashV2 === v2) ||
+      (v2 === undefined && kept.infoHashV2 !== null && contents?.infoHashV1?.toHex() === v1)
+    const all = [...this.entries.values()].filter(matches)
+    return all.sort((a, b) => Number(a.contents === null) - Number(b.contents === null))
+  }
+
+  /** Gives an existing torrent what it lacks: metadata, trackers and web seeds. */
+  private async addAgain(
+    entry: Entry,
+    duplicates: readonly Entry[],
+    found: Found,
+    options: AddOptions,
+  ): Promise<Added> {
+    const { folder, whole, names = {}, origin = null } = options
+    // A hybrid torrent can have been added twice, by one magnet link for each hash.
+    const waiting = duplicates.filter(({ contents }) => contents === null)
+    await this.remove(waiting, false)
+    const metadataAdded =
+      found.file !== null &&
+      (await entry.supply(found, found.file.contents.private, {
+        ...((options.paused || options.untilMetadata) && { paused: true }),
+        // Published files are seeded from where they are.
+        ...(whole && { folder, whole, names, origin, files: {} }),
+      }))
+    // A private torrent has new trackers from the user alone.
+    const urls = entry.contents?.private === true ? NOTHING_SAID : found
+    const more = withTrackers(entry.kept, options.trackers, urls.tiers)
+    if (more !== null) await entry.change(more)
+    const webSeeds = withWebSeeds(entry.kept, found.webSeeds)
+    if (webSeeds !== null) await entry.change({ webSeeds })
+    const { infoHash, name } = entry.kept
+    return { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
   }
 
   /** For a torrent that is new there, so that it does not write over the files of another. */

@@ -20,6 +20,8 @@ export type Ways = {
   readonly signer: Signer | null
   /** Where URLs of torrents may lead. */
   readonly reach: Reach
+  /** The `User-Agent` header of HTTP requests. */
+  readonly userAgent: string
   /** Null: off. */
   readonly dht: Dht | null
   /** Null: off. */

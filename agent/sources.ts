@@ -3,14 +3,15 @@
 
 import { createHash } from 'node:crypto'
 import { isIP } from 'node:net'
+import { setTimeout } from 'node:timers/promises'
 import { decodeMembers, encode } from '@skep/wire/bencode.ts'
 import { type Contents, type Hash, METAINFO_LIMITS } from '@skep/wire/contents.ts'
 import type { Command } from '@skep/wire/control.ts'
-import { readMagnet } from '@skep/wire/magnet.ts'
+import { magnetLink, readMagnet } from '@skep/wire/magnet.ts'
 import { type Metainfo, readMetainfo } from '@skep/wire/metainfo.ts'
 import { Refusal } from './control/refusal.ts'
 import { fetchWithin } from './finding/fetch.ts'
-import type { Reach } from './finding/reach.ts'
+import { mayTellOf, type Reach } from './finding/reach.ts'
 import type { Kept } from './kept.ts'
 import type { Candidate } from './torrent/events.ts'
 
@@ -18,6 +19,9 @@ export const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest
 
 const FILE_MOST_BYTES = 32 * 1024 * 1024
 const FETCH_MS = 30_000
+const MAX_EXACT_SOURCES = 8
+const MIN_RETRY_MS = 30_000
+const MAX_RETRY_MS = 3_600_000
 
 export type Found = {
   readonly infoHashV1: Uint8Array | null
@@ -35,23 +39,79 @@ export type Found = {
 type Source = Extract<Command, { command: 'add' }>['source']
 
 /** Rejects with `Refusal`. `reach`: for the URL that the user gave. */
-export async function findSource(source: Source, reach: (url: string) => Reach): Promise<Found> {
+export async function findSource(
+  source: Source,
+  reach: (url: string) => Reach,
+  userAgent: string,
+): Promise<Found> {
   switch (source.kind) {
     case 'magnet':
       return readLink(source.magnet)
     case 'torrent':
       return readTorrent(Uint8Array.fromBase64(source.torrent))
-    case 'url': {
-      const { url } = source
-      const got = await fetchWithin(url, {
-        ...{ reach: reach(url), bytesMost: FILE_MOST_BYTES, timeoutMs: FETCH_MS },
-      })
-      if (!got.ok) throw new Refusal('impossible', `no .torrent file could be had there: ${got.reason}`)
-      if (got.status !== 200)
-        throw new Refusal('impossible', `the server answers ${got.status} instead of a file`)
-      return readTorrent(got.bytes)
-    }
+    case 'url':
+      return await fetchSource(source.url, { reach: reach(source.url), userAgent })
   }
+}
+
+type FetchOptions = { readonly reach: Reach; readonly userAgent: string; readonly signal?: AbortSignal }
+
+/** Downloads a .torrent file, or follows a redirect to a magnet link. Rejects with `Refusal`. */
+async function fetchSource(url: string, { userAgent, ...options }: FetchOptions): Promise<Found> {
+  const headers = { 'user-agent': userAgent }
+  const got = await fetchWithin(url, { ...options, headers, bytesMost: FILE_MOST_BYTES, timeoutMs: FETCH_MS })
+  if (!got.ok && got.magnet !== undefined)
+    return readLink(withAllowedPeers(got.magnet.link, got.magnet.address))
+  if (!got.ok) throw new Refusal('impossible', `cannot download the .torrent file: ${got.reason}`)
+  if (got.status !== 200)
+    throw new Refusal('impossible', `cannot download the .torrent file: HTTP status ${got.status}`)
+  return readTorrent(got.bytes)
+}
+
+/** Removes the `x.pe` peers that `server` may not name: the user has not seen a link from a redirect. */
+function withAllowedPeers(link: string, server: string): string {
+  const read = readMagnet(link)
+  if (!read.ok) return link
+  const peers = read.magnet.peers.filter(({ address }) => isIP(address) !== 0 && mayTellOf(server, address))
+  return magnetLink({ ...read.magnet, peers })
+}
+
+/**
+ * Downloads the .torrent file that a magnet link names in `xs`. Tries the URLs in order and retries with
+ * backoff. Resolves with null if the link has no HTTP source or `signal` aborts. Never rejects.
+ */
+export async function fetchExactSource(
+  link: string | null,
+  options: Required<FetchOptions>,
+  onError: (reason: string) => void,
+): Promise<Found | null> {
+  const read = link === null ? null : readMagnet(link)
+  if (!read?.ok) return null
+  const { signal } = options
+  const { exactSources, infoHashV1, infoHashV2 } = read.magnet
+  const urls = exactSources.filter((url) => /^https?:/i.test(url)).slice(0, MAX_EXACT_SOURCES)
+  const equals = (wanted: Uint8Array | null, got: Uint8Array | null): boolean =>
+    wanted === null || wanted.toHex() === got?.toHex()
+  for (let waitMs = MIN_RETRY_MS; urls.length > 0; waitMs = Math.min(2 * waitMs, MAX_RETRY_MS)) {
+    for (const url of urls) {
+      const found = await fetchSource(url, options).catch((error: Error) => error)
+      if (signal.aborted) return null
+      const failed = found instanceof Error
+      if (
+        !failed &&
+        found.file &&
+        equals(infoHashV1, found.infoHashV1) &&
+        equals(infoHashV2, found.infoHashV2)
+      )
+        return found
+      // Only the host is reported: the path can contain a passkey.
+      onError(
+        `${URL.parse(url)?.host ?? 'xs'}: ${failed ? found.message : 'not the .torrent file of this link'}`,
+      )
+    }
+    if (!(await setTimeout(waitMs, true, { signal }).catch(() => false))) break
+  }
+  return null
 }
 
 /** Throws `Refusal`. */

@@ -326,6 +326,17 @@ export type TrackerRow = {
   readonly nextAt: number | null
 }
 
+/** An HTTP server that has the torrent's files (BEP 19). */
+export type WebSeedRow = {
+  readonly url: string
+  /** The last failure of the server as a whole, or null. */
+  readonly problem: string | null
+  /** Number of files that the server does not deliver correctly. */
+  readonly failedFilesCount: number
+  /** The first 100 of those files. `path` is as in `FileRow`. */
+  readonly failedFiles: readonly { readonly path: string; readonly problem: string }[]
+}
+
 export type PieceMap = {
   readonly count: number
   readonly lengthBytes: number
@@ -342,13 +353,14 @@ export type PieceMap = {
 /**
  * What happened since the agent started. `learnt`: peers have told what is in it; `disk`: it refused, and is
  * `ready` again; `wrong`: a piece; `banned`: a peer; `answers` and `silent`: a tracker.
+ * `source`: the download of a magnet link's .torrent file (`xs`) failed.
  */
 export type LogRow = {
   /** Milliseconds since 1970. */
   readonly at: number
   readonly what:
     | ('started' | 'paused' | 'learnt' | 'complete' | 'failed' | 'moved')
-    | ('disk' | 'ready' | 'wrong' | 'banned' | 'answers' | 'silent')
+    | ('disk' | 'ready' | 'wrong' | 'banned' | 'answers' | 'silent' | 'source')
   /** Which one, and why, in the agent's words or a stranger's; empty: there is no more to say. */
   readonly about: string
 }
@@ -361,13 +373,21 @@ export type Details = {
   /** Always all of them. */
   readonly peers?: readonly PeerRow[]
   readonly trackers?: readonly TrackerRow[]
+  /** Sent with the `trackers` part. Empty unless the torrent is running. */
+  readonly webSeeds?: readonly WebSeedRow[]
   readonly pieces?: PieceMap
   /** Always its newest lines, oldest first. */
   readonly log?: readonly LogRow[]
 }
 
 export type Listed = { readonly agent: AgentRow; readonly torrents: readonly TorrentRow[] }
-export type Added = { readonly infoHash: string; readonly name: string; readonly known: boolean }
+export type Added = {
+  readonly infoHash: string
+  readonly name: string
+  readonly known: boolean
+  /** Present if the .torrent file supplied the metadata that a magnet link was waiting for. */
+  readonly metadataAdded?: true
+}
 /** `ticketsLeftOut`: announce URLs that are personal here, and are not in what is handed on. */
 type HandedOn = { readonly magnet: string; readonly torrent: string; readonly ticketsLeftOut: number }
 /** `torrent`: path of the .torrent file on the agent's machine. */

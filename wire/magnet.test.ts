@@ -18,6 +18,7 @@ test('everything that a link may say', () => {
   const link =
     `magnet:?xt=urn:btih:${V1}&xt=urn:btmh:1220${V2}&dn=C%2B%2B+notes%20%C3%A9&xl=20005` +
     '&tr=udp%3A%2F%2Ft.example%3A6969%2Fannounce&tr=http://u.example/a+b?key=1%262&tr=udp%3A%2F%2Ft.example%3A6969%2Fannounce' +
+    '&xs=https%3A%2F%2Fw.example%2Fa.torrent' +
     '&ws=https%3A%2F%2Fw.example%2F&x.pe=10.0.0.1:6881&x.pe=[2001:db8::1]:1&x.pe=seed.example:80&so=0,2,4-7'
   const { infoHashV1, infoHashV2, ...said } = good(link)
   assert.deepEqual([infoHashV1?.toHex(), infoHashV2?.toHex()], [V1, V2])
@@ -31,6 +32,7 @@ test('everything that a link may say', () => {
       { address: 'seed.example', port: 80 },
     ],
     webSeeds: ['https://w.example/'],
+    exactSources: ['https://w.example/a.torrent'],
     files: [
       [0, 0],
       [2, 2],
@@ -99,6 +101,7 @@ test('what is written is read again', () => {
         },
       ),
       webSeeds: urls,
+      exactSources: urls,
       files: fc.option(fc.array(run, { minLength: 1, maxLength: 5 }), { nil: null }),
     })
     .filter(({ infoHashV1, infoHashV2 }) => infoHashV1 !== null || infoHashV2 !== null)

@@ -19,6 +19,8 @@ export type Magnet = {
   readonly peers: readonly { readonly address: string; readonly port: number }[]
   /** `ws` (BEP 19). */
   readonly webSeeds: readonly string[]
+  /** `xs` (exact source): URLs of the .torrent file. */
+  readonly exactSources: readonly string[]
   /** `so` (BEP 53): places of files, first and last of each run; null: all are wanted. */
   readonly files: readonly (readonly [first: number, last: number])[] | null
 }
@@ -32,11 +34,19 @@ const LINK_MOST = 64 * 1024
 /** Of each sort: trackers, peers, web seeds, runs of files. */
 const ENTRIES_MOST = 256
 const PORT_MOST = 65_535
-const NOTHING = { name: '', sizeBytes: null, trackers: [], peers: [], webSeeds: [], files: null }
+const NOTHING = {
+  name: '',
+  sizeBytes: null,
+  trackers: [],
+  peers: [],
+  webSeeds: [],
+  exactSources: [],
+  files: null,
+}
 
 /** What is not said is left out. */
 export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & Partial<Magnet>): string {
-  const { infoHashV1, infoHashV2, name, sizeBytes, trackers, peers, webSeeds, files } = {
+  const { infoHashV1, infoHashV2, name, sizeBytes, trackers, peers, webSeeds, exactSources, files } = {
     ...NOTHING,
     ...magnet,
   }
@@ -48,6 +58,7 @@ export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & P
     ...(sizeBytes === null ? [] : [`xl=${sizeBytes}`]),
     ...trackers.map((url) => `tr=${encodeURIComponent(url.toWellFormed())}`),
     ...webSeeds.map((url) => `ws=${encodeURIComponent(url.toWellFormed())}`),
+    ...exactSources.map((url) => `xs=${encodeURIComponent(url.toWellFormed())}`),
     ...peers.map(({ address, port }) => {
       const host = address.includes(':') ? `[${address}]` : encodeURIComponent(address.toWellFormed())
       return `x.pe=${host}:${port}`
@@ -92,6 +103,7 @@ function besides(query: string): Omit<Magnet, 'infoHashV1' | 'infoHashV2'> {
     trackers: distinct('tr'),
     peers: peersOf(distinct('x.pe')),
     webSeeds: distinct('ws'),
+    exactSources: distinct('xs'),
     files: wanted === null ? null : runsOf(wanted),
   }
 }

@@ -15,6 +15,8 @@ export type Metainfo = Contents & {
   readonly tiers: readonly (readonly string[])[]
   /** `url-list` (BEP 19): servers that have the files, too. */
   readonly webSeeds: readonly string[]
+  /** `nodes` (BEP 5): DHT nodes to bootstrap from. `host` is a name or an address without brackets. */
+  readonly nodes: readonly { readonly host: string; readonly port: number }[]
   /**
    * By the `pieces root` of a file, one character a byte: roots of its pieces, 32 bytes after 32 bytes (BEP
    * 52), as they stand. Files of one piece have none.
@@ -62,6 +64,7 @@ function read(members: ReadonlyMap<string, Member>, hash: Hash): Metainfo {
     ...sizeOf(contents),
     tiers: tiersOf(list, single),
     webSeeds: webSeedsOf(members.get('url-list')?.value),
+    nodes: nodesOf(members.get('nodes')?.value),
     pieceLayers: layersOf(members.get('piece layers')?.value),
   }
 }
@@ -90,6 +93,14 @@ const webSeedsOf = (said: Bencode | undefined): string[] =>
     .slice(0, URLS_MOST)
     .map(urlOf)
     .filter((url) => url !== undefined)
+
+/** A list of `[host, port]` pairs. Invalid entries are ignored. */
+const nodesOf = (list: Bencode | undefined): Metainfo['nodes'] =>
+  (isList(list) ? list : []).slice(0, URLS_MOST).flatMap((node) => {
+    const [name, port] = isList(node) ? node : []
+    const host = name === undefined ? undefined : urlOf(name)?.replace(/^\[(.*)\]$/, '$1')
+    return host && typeof port === 'number' && port > 0 && port <= 65_535 ? [{ host, port }] : []
+  })
 
 const layersOf = (said: Bencode | undefined): ReadonlyMap<string, Uint8Array> =>
   new Map(

@@ -141,7 +141,7 @@ const peerLine = ({ peer, name, client, progress, priority, ...its }: PeerRow): 
 const HAPPENED: Readonly<Record<LogRow['what'], string>> = {
   started: 'started',
   paused: 'paused',
-  learnt: 'peers have told what is in it',
+  learnt: 'metadata received',
   complete: 'complete',
   failed: 'failed:',
   moved: 'moved to',
@@ -151,6 +151,7 @@ const HAPPENED: Readonly<Record<LogRow['what'], string>> = {
   banned: 'a peer was banned:',
   answers: 'a tracker answers:',
   silent: 'a tracker fails:',
+  source: 'cannot get the .torrent file of the magnet link:',
 }
 
 const logLine = ({ at, what, about }: LogRow): string =>

@@ -41,10 +41,15 @@ export type Fetched =
       readonly address: string
     }
   /** `reason`: for people; nothing of the URL but its host is in it. */
-  | { readonly ok: false; readonly reason: string }
+  | { readonly ok: false; readonly reason: string; readonly magnet?: MagnetRedirect }
+
+/** A redirect to a magnet link, and the address of the server that sent it. */
+type MagnetRedirect = { readonly link: string; readonly address: string }
 
 /** The World's failures: what they say is shown to people. */
-class Failed extends Error {}
+class Failed extends Error {
+  magnet?: MagnetRedirect
+}
 
 /** Never rejects. Any status is an answer; it is the caller's to judge. */
 export async function fetchWithin(url: string, limits: FetchLimits): Promise<Fetched> {
@@ -62,7 +67,8 @@ export async function fetchWithin(url: string, limits: FetchLimits): Promise<Fet
     }
   } catch (error) {
     if (late.signal.aborted) return { ok: false, reason: `no answer within ${limits.timeoutMs / 1000} s` }
-    return { ok: false, reason: reasonOf(error as Error) }
+    const magnet = error instanceof Failed ? error.magnet : undefined
+    return { ok: false, reason: reasonOf(error as Error), ...(magnet && { magnet }) }
   } finally {
     clearTimeout(timer)
   }
@@ -94,6 +100,12 @@ export async function open(first: string, limits: Asking): Promise<Headed> {
     const { statusCode = 0, headers } = answer
     if (!REDIRECTS.has(statusCode) || headers.location === undefined) return { answer, address }
     answer.destroy()
+    if (/^magnet:/i.test(headers.location)) {
+      const failed = new Failed(`${place.host} redirects to a magnet link`)
+      // Node decodes headers as Latin-1, but servers send unescaped names in UTF-8.
+      failed.magnet = { link: Buffer.from(headers.location, 'latin1').toString(), address }
+      throw failed
+    }
     if (redirects === REDIRECTS_MOST) throw new Failed(`more than ${REDIRECTS_MOST} redirects`)
     url = URL.parse(headers.location, url.href)
     if (from.protocol === 'https:' && url?.protocol === 'http:')

@@ -74,7 +74,7 @@ async function download(t: TestContext, urls: readonly string[], named = urls): 
   const { promise, resolve } = Promise.withResolvers<void>()
   const run = await peers.open({
     ...{ infoHashes: [what.infoHashV1!], contents: what, folder, on: { complete: resolve } },
-    webSeeds: { urls, reach: newReach(named) },
+    webSeeds: { urls, reach: newReach(named), userAgent: 'Skep/1' },
   })
   return { run, complete: promise, folder }
 }

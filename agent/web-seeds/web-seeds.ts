@@ -5,6 +5,7 @@ import { hash } from 'node:crypto'
 import { Agent as HttpAgent } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import type { Contents } from '@skep/wire/contents.ts'
+import type { WebSeedRow } from '@skep/wire/control.ts'
 import type { Handshake } from '@skep/wire/peer-wire.ts'
 import type { Reach } from '../finding/reach.ts'
 import type { Messenger } from '../net/messenger.ts'
@@ -40,29 +41,35 @@ export type WebSeedsOptions = {
   readonly contents: Contents
   readonly infoHash: Uint8Array
   readonly reach: Reach
+  readonly userAgent: string
 }
 
 export class WebSeeds {
   private readonly o: WebSeedsOptions
   private readonly to: Wanting
-  private readonly seats: readonly Seat[]
-  private readonly agents = {
-    'http:': new HttpAgent({ keepAlive: true }),
-    'https:': new HttpsAgent({ keepAlive: true }),
-  }
+  private readonly seats: Seat[] = []
+  /** Connection pools by protocol, created on first use. */
+  private agents: Readonly<Record<string, HttpAgent>> | null = null
 
   constructor(options: WebSeedsOptions, to: Wanting) {
     this.o = options
     this.to = to
-    this.seats = [...new Set(options.urls)]
+    this.add(options.urls)
+  }
+
+  /** Ignores URLs that are known or are not HTTP. */
+  add(urls: readonly string[]): void {
+    const added = [...new Set(urls)]
+      .filter((url) => !this.seats.some((seat) => seat.url === url))
       .filter((url) => /^https?:$/.test(URL.parse(url)?.protocol ?? ''))
-      .slice(0, SEEDS_MOST)
+      .slice(0, SEEDS_MOST - this.seats.length)
       .map((url) => ({
         url,
         // As a peer would call itself, and the same each time.
         peerId: Buffer.concat([Buffer.from('-WS0000-'), hash('sha1', url, 'buffer').subarray(0, 12)]),
         ...{ seed: null, failures: 0, nextMs: 0, problem: null },
       }))
+    this.seats.push(...added)
   }
 
   /** Once a second. `nowMs`: a clock that never goes back. */
@@ -71,12 +78,16 @@ export class WebSeeds {
     for (const seat of this.seats) if (seat.seed === null && nowMs >= seat.nextMs) this.connect(seat)
   }
 
-  get view(): readonly { readonly url: string; readonly problem: string | null }[] {
-    return this.seats.map(({ url, problem }) => ({ url, problem }))
+  get view(): readonly WebSeedRow[] {
+    return this.seats.map(({ url, problem }) => ({ url, problem, failedFilesCount: 0, failedFiles: [] }))
   }
 
   private connect(seat: Seat): void {
     const { contents, infoHash, reach } = this.o
+    this.agents ??= {
+      'http:': new HttpAgent({ keepAlive: true }),
+      'https:': new HttpsAgent({ keepAlive: true }),
+    }
     const seed = new WebSeed({ url: seat.url, contents, reach, agents: this.agents })
     if (!this.to.admits(seed.address)) return
     seat.seed = seed
@@ -97,6 +108,6 @@ export class WebSeeds {
 
   /** Its connections are closed by the torrent. */
   stop(): void {
-    for (const agent of Object.values(this.agents)) agent.destroy()
+    for (const agent of Object.values(this.agents ?? {})) agent.destroy()
   }
 }

@@ -49,7 +49,8 @@ export const laterEn = {
   happened: {
     started: 'Started',
     paused: 'Paused',
-    learnt: 'Peers have told what is in it',
+    learnt: 'Metadata received',
+    source: 'Cannot get the .torrent file of the magnet link:',
     complete: 'Complete',
     failed: 'Stopped:',
     moved: 'Moved to',

@@ -48,7 +48,8 @@ export const laterEs: LaterWords = {
   happened: {
     started: 'En marcha',
     paused: 'En pausa',
-    learnt: 'Los pares han dicho qué contiene',
+    learnt: 'Metadatos recibidos',
+    source: 'No se puede obtener el archivo .torrent del enlace magnet:',
     complete: 'Completo',
     failed: 'Detenido:',
     moved: 'Movido a',

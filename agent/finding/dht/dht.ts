@@ -195,6 +195,7 @@ class Running implements Dht {
   }
 
   addNode(address: string, port: number): void {
+    if (this.closed) return
     const family = address.includes(':') ? 6 : 4
     this.open.find((one) => one.family === family)?.node.addNode({ address, port }, performance.now())
   }
