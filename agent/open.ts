@@ -17,7 +17,7 @@ import { STOPS } from './refusals.ts'
 import { Room } from './room.ts'
 import { servicesOf, tellName } from './services.ts'
 import { AS_IT_IS, Session } from './session.ts'
-import { readTorrent } from './sources.ts'
+import type { Found } from './sources.ts'
 import { watchFolder } from './watch-dir.ts'
 
 /** As `skep agent publish` makes it without more words. */
@@ -75,8 +75,7 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
     if (config.name !== null) ends.push(tellName(shared, services, config.name, () => session.rows()))
 
     if (config.watchDir !== null) {
-      const add = (torrent: Uint8Array): Promise<unknown> =>
-        session.add(readTorrent(torrent), { ...AS_IT_IS, folder: downloadDir })
+      const add = (found: Found): Promise<unknown> => session.add(found, { ...AS_IT_IS, folder: downloadDir })
       ends.push(await watchFolder({ folder: config.watchDir, add, log: options.log }))
     }
 

@@ -106,7 +106,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'agent',
     type: OPTIONAL_FOLDER,
     default: null,
-    sentence: 'Adds each .torrent file that is put there.',
+    sentence: 'Adds each .torrent or .magnet file that is put there.',
   },
   publishDir: {
     flag: 'publish-dir',

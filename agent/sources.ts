@@ -115,7 +115,7 @@ export async function fetchExactSource(
 }
 
 /** Throws `Refusal`. */
-function readLink(link: string): Found {
+export function readLink(link: string): Found {
   const read = readMagnet(link)
   if (!read.ok) throw new Refusal('malformed', `this is no magnet link: ${read.reason}`)
   const { infoHashV1, infoHashV2, name, trackers, webSeeds } = read.magnet

@@ -1,57 +1,72 @@
-// A folder whose .torrent files are added as they appear. One that was taken is called NAME.torrent.added
-// from then on, so that it is not added again by the next start. Refuses: files that are still being written;
-// they are looked at again once they have changed.
+// The watch directory: .torrent and .magnet files are added as they appear. A file that was added is renamed
+// to NAME.added, so that the next start does not add it again. A file that fails is retried when it changes.
 
-import { readdir, rename, stat } from 'node:fs/promises'
+import type { Stats } from 'node:fs'
+import { readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
-import { makeFolder, readWhole } from './files.ts'
+import { METAINFO_LIMITS } from '@skep/wire/contents.ts'
+import { splitLinks } from '@skep/wire/links.ts'
+import { makeFolder } from './files.ts'
+import { type Found, readLink, readTorrent } from './sources.ts'
 
 /** Between two looks, milliseconds: also file systems that tell nobody of changes are seen. */
 const LOOK_MS = 1000
-const ADDED = '.added'
+const MAX_ADDED_NAMES = 10_000
 
 export type WatchOptions = {
   readonly folder: string
-  /** Rejects with what is wrong with the file. */
-  readonly add: (torrent: Uint8Array) => Promise<unknown>
+  /** Rejects with the reason why the torrent cannot be added. */
+  readonly add: (found: Found) => Promise<unknown>
   readonly log: Logger
 }
 
 /** Resolves with what ends it. Rejects where there is no such folder and none can be made. */
 export async function watchFolder({ folder, add, log }: WatchOptions): Promise<() => Promise<void>> {
   await makeFolder(folder)
-  /** Files that could not be taken, as they looked then, and whether that was said. */
-  const refused = new Map<string, { readonly look: string; readonly said: boolean }>()
+  /** Files that are still there: their version at the last scan, and whether that version is dealt with. */
+  const seen = new Map<string, { readonly version: string; readonly done: boolean }>()
 
   const take = async (name: string): Promise<void> => {
     const path = join(folder, name)
-    const { size, mtimeMs } = await stat(path)
-    const look = `${size} ${mtimeMs}`
-    const before = refused.get(name)
-    if (before?.look === look && before.said) return
+    const stats = await stat(path)
+    const version = versionOf(stats)
+    const before = seen.get(name)
+    const stable = before?.version === version
+    if (!stats.isFile() || (stable && before.done)) return
+    seen.set(name, { version, done: stable })
+    const isMagnet = /\.magnet$/i.test(name)
+    // A half-written link can be valid, unlike a half-written .torrent file.
+    if (isMagnet && !stable) return
     try {
-      await add((await readWhole(path))!)
-      refused.delete(name)
+      if (stats.size > METAINFO_LIMITS.bytes)
+        throw new Error(`it is larger than ${METAINFO_LIMITS.bytes} bytes`)
+      const bytes = await readFile(path)
+      await (isMagnet ? addLinks(String(bytes), add) : add(readTorrent(bytes)))
     } catch (error) {
-      // Said once it has stayed as it is: whoever writes it may not have come to its end.
-      const said = before?.look === look
-      if (said)
+      // Reported only once the file has stopped changing: it may still be written.
+      if (stable)
         log.warn({ path, why: (error as Error).message }, 'a file of the watched folder cannot be added')
-      refused.set(name, { look, said })
       return
     }
     log.info({ path }, 'added from the watched folder')
-    await rename(path, `${path}${ADDED}`).catch((error: Error) => {
-      refused.set(name, { look, said: true })
-      log.warn({ path, why: error.message }, 'it cannot be renamed, and may be added again by the next start')
-    })
+    seen.set(name, { version, done: true })
+    if (versionOf(await stat(path)) !== version) return
+    await markAdded(path).then(
+      () => seen.delete(name),
+      (error: Error) =>
+        log.warn(
+          { path, why: error.message },
+          'it cannot be renamed, and may be added again by the next start',
+        ),
+    )
   }
 
   const look = async (): Promise<void> => {
-    const names = (await readdir(folder)).filter((name) => name.endsWith('.torrent'))
-    for (const name of refused.keys()) if (!names.includes(name)) refused.delete(name)
-    for (const name of names) await take(name)
+    const names = new Set((await readdir(folder)).filter((name) => /\.(torrent|magnet)$/i.test(name)))
+    for (const name of seen.keys()) if (!names.has(name)) seen.delete(name)
+    // A file that has vanished, or a dangling link, must not hold up the others.
+    for (const name of names) await take(name).catch(() => {})
   }
 
   let looking = Promise.resolve()
@@ -69,5 +84,38 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
   return async () => {
     clearInterval(timer)
     await looking
+  }
+}
+
+const versionOf = ({ size, mtimeMs }: Stats): string => `${size} ${mtimeMs}`
+
+/** Adds every valid link of a .magnet file, then rejects with the first failure, if there was one. */
+async function addLinks(text: string, add: WatchOptions['add']): Promise<void> {
+  const links = splitLinks(text)
+  let failure = links.length === 0 ? 'it contains no magnet link' : null
+  for (const [i, link] of links.entries())
+    try {
+      await add(readLink(link))
+    } catch (error) {
+      failure ??= `link ${i + 1}: ${(error as Error).message}`
+    }
+  if (failure !== null) throw new Error(failure)
+}
+
+/** Renames `path` to `path.added`, or to `path.2.added` and so on. Never replaces an existing file. */
+async function markAdded(path: string): Promise<void> {
+  for (let number = 1; ; number++) {
+    const target = number === 1 ? `${path}.added` : `${path}.${number}.added`
+    try {
+      // `rename` replaces its target, so the name is first reserved with an empty file.
+      await writeFile(target, '', { flag: 'wx' })
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === 'EEXIST' && number < MAX_ADDED_NAMES) continue
+      throw error
+    }
+    return await rename(path, target).catch(async (error: Error) => {
+      await rm(target)
+      throw error
+    })
   }
 }

@@ -2,7 +2,7 @@
 // to the screen for new torrents. Refuses: to take a paste from a field, or what is no torrent.
 
 import { bring } from './launch.ts'
-import { sourceOf } from './model/source.ts'
+import { sourcesOf } from './model/source.ts'
 
 const FIELDS = 'input, textarea, select'
 
@@ -22,5 +22,5 @@ export function takeWhatIsHanded(): void {
 function take(data: DataTransfer | null): void {
   const text = data?.getData('text') ?? ''
   if (data && data.files.length > 0) bring('', [...data.files])
-  else if (sourceOf(text) !== null) bring(text, [])
+  else if (sourcesOf(text).length > 0) bring(text, [])
 }

@@ -4,6 +4,7 @@
 
 import { type Bencode, decode, type Encodable, encode } from './bencode.ts'
 import { decodePeers, encodePeers, type Peer } from './compact.ts'
+import { METAINFO_LIMITS } from './contents.ts'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from './ip.ts'
 
 /** The numbers under which we take extended messages; 0 is the handshake itself. */
@@ -12,8 +13,8 @@ export const EXTENDED = { handshake: 0, metadata: 1, pex: 2 } as const
 /** Of a logical name, in UTF-8. */
 export const NAME_MOST_BYTES = 63
 const CLIENT_MOST_BYTES = 128
-/** An info dictionary of more is not taken from peers. */
-const METADATA_MOST_BYTES = 16 * 1024 * 1024
+/** The largest info dictionary that is accepted from peers: the same limit as for a .torrent file. */
+export const METADATA_MOST_BYTES = METAINFO_LIMITS.bytes
 export const METADATA_PART_BYTES = 16 * 1024
 /** Peers taken from one PEX message, and of each family put into one (BEP 11 asks for 50). */
 const PEX_MOST = 50

@@ -1,15 +1,18 @@
 // skep agent add, publish, export: torrents in and out. Refuses: to read a .torrent file; the agent does.
 
+import { createReadStream } from 'node:fs'
 import { readFile, stat, writeFile } from 'node:fs/promises'
 import { resolve } from 'node:path'
+import type { Readable } from 'node:stream'
 import { UsageError } from '@skep/cli/command.ts'
 import { fileFault } from '@skep/cli/complain.ts'
-import { IO, OK } from '@skep/cli/exit-codes.ts'
+import { FAILURE, IO, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { usersUmask } from '@skep/cli/guard.ts'
 import { harmless } from '@skep/cli/screen.ts'
 import { parseBytes } from '@skep/cli/values.ts'
-import type { CommandInput } from '@skep/wire/control.ts'
+import type { Added, CommandInput } from '@skep/wire/control.ts'
 import { readInfoHash } from '@skep/wire/info-hash.ts'
+import { isLink, linkLabel, splitLinks } from '@skep/wire/links.ts'
 import { type Asked, type Call, pathFor, printJson } from './call.ts'
 import { AgentError } from './link.ts'
 import { namedTorrent } from './naming.ts'
@@ -29,7 +32,12 @@ export const ADDING_CALLS: readonly Call[] = [
   {
     name: 'add',
     summary: 'Download torrents, and seed them afterwards.',
-    words: [['<magnet|file|url...>', 'magnet links, info-hashes, .torrent files, or where one is to be had']],
+    words: [
+      [
+        '<magnet|file|url...>',
+        'magnet links, info-hashes, URLs, .torrent or .magnet files; - is standard input',
+      ],
+    ],
     options: [
       ['--folder <folder>', "Where its files go, on the agent's machine."],
       ['--tracker <url...>', 'Trackers beside its own.'],
@@ -39,6 +47,9 @@ export const ADDING_CALLS: readonly Call[] = [
       ['--sequential', 'Pieces in their order, for what is watched while it arrives.'],
       ['--wait', 'Show how far it is, and end when it is complete.'],
     ],
+    help:
+      'An argument or standard input can list several sources, one per line. A source that fails does not\n' +
+      'stop the others; the exit code is that of the first failure. --json prints one line per source.',
     run: add,
   },
   {
@@ -63,59 +74,118 @@ export const ADDING_CALLS: readonly Call[] = [
       ['<torrent>', 'its info-hash, the first digits of it, or its name'],
       ['[file]', 'to write; NAME.torrent where it is not said; - is standard output'],
     ],
-    options: [WITH_TICKETS],
+    options: [WITH_TICKETS, ['--force', 'Overwrite a different file that has the same name.']],
     run: exportTorrent,
   },
 ]
 
 type Source = Extract<CommandInput, { command: 'add' }>['source']
 
-async function sourceOf(word: string): Promise<Source> {
-  if (/^magnet:/i.test(word)) return { kind: 'magnet', magnet: word }
-  if (/^https?:\/\//i.test(word)) return { kind: 'url', url: word }
-  const there = await stat(word).catch((error: unknown) => fileFault(error))
-  if (typeof there === 'string') {
-    const infoHash = readInfoHash(word)
-    if (infoHash !== null) return { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${infoHash}` }
-    throw new UsageError(`${harmless(word)}: ${there}, and it is no magnet link, info-hash or URL`)
-  }
-  if (there.size > TORRENT_FILE_MOST_BYTES)
-    throw new UsageError(`${word} is too large for a .torrent file; skep agent publish makes one of it`)
-  try {
-    return { kind: 'torrent', torrent: (await readFile(word)).toString('base64') }
-  } catch (error) {
-    throw new UsageError(`${word}: ${fileFault(error)}`)
-  }
+/** One thing to add. `label` names it in errors. `source` is an error if the input cannot be read. */
+type Input = { readonly label: string; readonly source: Source | AgentError }
+
+const invalid = (label: string, reason: string): Input => ({ label, source: new AgentError(reason, USAGE) })
+
+/** The inputs that one argument stands for. Files are read one at a time, when they are needed. */
+async function* inputsOf(word: string): AsyncIterable<Input> {
+  if (word === '-') yield* readInputs('standard input', process.stdin, true)
+  else if (/[\r\n]/.test(word) || isLink(word.trim().split(/\s/)[0]!)) yield* listedInputs('argument', word)
+  else yield* inputsOfEntry(word)
 }
 
+async function* listedInputs(label: string, text: string): AsyncIterable<Input> {
+  const entries = splitLinks(text)
+  if (entries.length === 0) yield invalid(label, 'it contains no link')
+  for (const entry of entries) yield* inputsOfEntry(entry)
+}
+
+async function* inputsOfEntry(entry: string): AsyncIterable<Input> {
+  if (/^(magnet:|https?:\/\/)/i.test(entry)) {
+    yield linkInput(entry)
+    return
+  }
+  const missing = await stat(entry).then(() => null, fileFault)
+  if (missing === null) yield* readInputs(entry, createReadStream(entry), false)
+  else if (readInfoHash(entry) !== null) yield linkInput(entry)
+  else yield invalid(entry, `${missing}, and it is no magnet link, info-hash or URL`)
+}
+
+function linkInput(link: string): Input {
+  const label = linkLabel(link)
+  if (/^https?:/i.test(link)) return { label, source: { kind: 'url', url: link } }
+  const infoHash = readInfoHash(link)
+  const isHash = infoHash !== null && !/^magnet:/i.test(link)
+  return { label, source: { kind: 'magnet', magnet: isHash ? `magnet:?xt=urn:btih:${infoHash}` : link } }
+}
+
+/** Reads a .torrent file, a .magnet file, or standard input, which holds a .torrent file or a list. */
+async function* readInputs(label: string, stream: Readable, isStdin: boolean): AsyncIterable<Input> {
+  const bytes = await readBounded(stream).catch(fileFault)
+  if (typeof bytes === 'string') yield invalid(label, bytes)
+  else if (isStdin && !/^d\d+:/.test(bytes.toString('latin1', 0, 16)))
+    yield* listedInputs(label, String(bytes))
+  else if (/\.magnet$/i.test(label)) {
+    const links = splitLinks(String(bytes))
+    if (links.length === 0) yield invalid(label, 'it contains no link')
+    yield* links.map((link) => ({ ...linkInput(link), label: `${label}: ${linkLabel(link)}` }))
+  } else yield { label, source: { kind: 'torrent', torrent: bytes.toString('base64') } }
+}
+
+async function readBounded(stream: Readable): Promise<Buffer> {
+  const chunks: Buffer[] = []
+  let length = 0
+  for await (const chunk of stream as AsyncIterable<Buffer>) {
+    length += chunk.length
+    if (length > TORRENT_FILE_MOST_BYTES)
+      throw new Error(
+        `too large for a .torrent file (more than ${TORRENT_FILE_MOST_BYTES / 2 ** 20} MiB); skep agent publish makes a torrent of it`,
+      )
+    chunks.push(chunk)
+  }
+  return Buffer.concat(chunks)
+}
+
+/** Adds every input, also after a failure. The exit code is that of the first failure. */
 async function add(asked: Asked, ...words: string[]): Promise<number> {
-  const { link, json, print, options } = asked
-  const { folder, tracker, label, paused, choose, sequential, wait } = options
-  const sources = await Promise.all(words.map(sourceOf))
-  const added: string[] = []
-  for (const [i, source] of sources.entries()) {
-    const { infoHash, name, known } = await link
-      .ask({
-        command: 'add',
-        source,
-        start: paused === true ? 'paused' : choose === true ? 'metadata' : 'now',
-        ...(folder === undefined ? {} : { folder: pathFor(asked, String(folder)) }),
-        ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
-        ...(label === undefined ? {} : { labels: label as string[] }),
-        sequential: sequential === true,
-      })
-      .catch((error: unknown) => refuse(error, words[i]!))
-    added.push(infoHash)
-    if (json) print(JSON.stringify({ infoHash, name, known }))
-    else print(`${infoHash}  ${harmless(name)}${known ? ' (was there already)' : ''}`.trimEnd())
-  }
-  return wait === true ? await waitFor(asked, added) : OK
+  const { json, print, note, options, signal } = asked
+  const added = new Set<string>()
+  let code = OK
+  for (const word of words)
+    for await (const { label, source } of inputsOf(word)) {
+      if (signal.aborted) return FAILURE
+      const result = source instanceof AgentError ? source : await addSource(asked, source)
+      if (result instanceof AgentError) {
+        if (code === OK) code = result.exitCode
+        note(`${harmless(label)}: ${harmless(result.message)}`)
+        if (json) print(JSON.stringify({ source: label, error: result.message }))
+        continue
+      }
+      const { infoHash, name, known, metadataAdded } = result
+      const remark = metadataAdded
+        ? ' (metadata added to its magnet link)'
+        : known
+          ? ' (was there already)'
+          : ''
+      added.add(infoHash)
+      print(json ? JSON.stringify(result) : `${infoHash}  ${harmless(name)}${remark}`.trimEnd())
+    }
+  const waited = options.wait === true && added.size > 0 ? await waitFor(asked, [...added]) : OK
+  return code === OK ? waited : code
 }
 
-/** Says which of several it was: those before it are there by now. */
-function refuse(error: unknown, word: string): never {
-  if (!(error instanceof AgentError) || /^(magnet|https?):/i.test(word)) throw error
-  throw new AgentError(`${harmless(word)}: ${error.message}`, error.exitCode)
+async function addSource(asked: Asked, source: Source): Promise<Added | AgentError> {
+  const { folder, tracker, label, paused, choose, sequential } = asked.options
+  return await asked.link
+    .ask({
+      command: 'add',
+      source,
+      start: paused === true ? 'paused' : choose === true ? 'metadata' : 'now',
+      ...(folder === undefined ? {} : { folder: pathFor(asked, String(folder)) }),
+      ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
+      ...(label === undefined ? {} : { labels: label as string[] }),
+      sequential: sequential === true,
+    })
+    .catch((error: AgentError) => error)
 }
 
 async function publish(asked: Asked, path = ''): Promise<number> {
@@ -177,16 +247,26 @@ async function exportTorrent(asked: Asked, word = '', file?: string): Promise<nu
   const path = file ?? `${fileName(name)}.torrent`
   try {
     if (!tickets) process.umask(usersUmask)
-    // A file that is there was not meant unless it was named.
-    await writeFile(path, bytes, { flag: file === undefined ? 'wx' : 'w' })
+    await writeExport(path, bytes, options.force === true)
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
-    const why = { EEXIST: 'it is there already; name a file', ENOENT: 'there is no such folder' }[code ?? '']
+    const why = {
+      EEXIST: 'a different file has this name; name another file, or overwrite it with --force',
+      ENOENT: 'there is no such folder',
+    }[code ?? '']
     throw new AgentError(`${path}: ${why ?? fileFault(error)}`, IO)
   }
   if (json) printJson(asked, { infoHash, name, magnet, torrent: resolve(path) })
   else print(`${path}\n${magnet}`)
   return OK
+}
+
+/** Rejects with `EEXIST` if a different file is at `path`, unless `force` is set. */
+async function writeExport(path: string, bytes: Buffer, force: boolean): Promise<void> {
+  const existing = await stat(path).catch(() => null)
+  if (existing?.isFile() && existing.size === bytes.length && bytes.equals(await readFile(path))) return
+  const isStream = existing !== null && (existing.isFIFO() || existing.isCharacterDevice())
+  await writeFile(path, bytes, { flag: force || isStream ? 'w' : 'wx' })
 }
 
 /** A name of strangers as that of one file here. */

@@ -3,7 +3,16 @@
 
 import { fitted, harmless } from '@skep/cli/screen.ts'
 import { showMilliseconds } from '@skep/cli/values.ts'
-import type { AgentRow, Details, Listed, LogRow, PeerRow, Settings, TorrentRow } from '@skep/wire/control.ts'
+import type {
+  AgentRow,
+  Details,
+  Listed,
+  LogRow,
+  PeerRow,
+  Settings,
+  TorrentRow,
+  WebSeedRow,
+} from '@skep/wire/control.ts'
 import { isOnlySeed } from '@skep/wire/seeding.ts'
 import { counted, size } from '@skep/wire/words.ts'
 
@@ -95,7 +104,10 @@ export function progressLine(torrent: TorrentRow): string {
 }
 
 /** Everything about one torrent. */
-export function torrentText(torrent: TorrentRow, { files, peers, trackers, pieces, log }: Details): string {
+export function torrentText(
+  torrent: TorrentRow,
+  { files, peers, trackers, pieces, log, webSeeds }: Details,
+): string {
   const { infoHash, folder, downloadedBytes, uploadedBytes, seeders, leechers } = torrent
   const swarm =
     seeders === null && leechers === null
@@ -118,6 +130,7 @@ export function torrentText(torrent: TorrentRow, { files, peers, trackers, piece
         `  tracker ${tier + 1}  ${harmless(url)}  ${problem === null ? state : `${state}: ${harmless(problem)}`}` +
         `${answeredBy === null ? '' : `, ${answeredBy} answered`}`,
     ),
+    ...(webSeeds ?? []).flatMap(webSeedLines),
     ...(files ?? []).map(
       ({ file, path, sizeBytes, progress, priority }) =>
         `  file ${String(file).padEnd(4)} ${percent(progress).padStart(7)} ${size(sizeBytes).padStart(10)}  ` +
@@ -132,6 +145,15 @@ const limitText = (limit: number | null): string => (limit === null ? 'none' : r
 
 export const ratesText = (limits: Pick<TorrentRow, 'downLimit' | 'upLimit'>): string =>
   `down ${limitText(limits.downLimit)}, up ${limitText(limits.upLimit)}`
+
+function webSeedLines({ url, problem, failedFiles, failedFilesCount }: WebSeedRow): string[] {
+  const more = failedFilesCount - failedFiles.length
+  return [
+    `  web seed  ${harmless(url)}${problem === null ? '' : `  failing: ${harmless(problem)}`}`,
+    ...failedFiles.map((file) => `    failed  ${harmless(file.path)}: ${harmless(file.problem)}`),
+    ...(more > 0 ? [`    and ${counted(more, 'more file')}`] : []),
+  ]
+}
 
 const peerLine = ({ peer, name, client, progress, priority, ...its }: PeerRow): string =>
   `  peer ${peer.padEnd(22)} ${percent(progress).padStart(7)}  down ${rate(its.downBytesPerSecond)}, ` +

@@ -152,3 +152,40 @@ test('what a peer has is kept, though its bytes lie in a buffer that is used aga
   bytes.fill(0)
   assert.deepEqual([...m.peers.get(1)!.bits!], [0xff, 0x80])
 })
+
+const MIB = 1024 * 1024
+const part = (peer: PeerNumber, part: number, totalBytes: number) =>
+  ({
+    kind: 'metadata',
+    peer,
+    message: { kind: 'data', part, totalBytes, bytes: new Uint8Array(PART) },
+  }) as const
+
+test('a peer that claims the maximum size and stalls does not hold up an honest peer', () => {
+  const { hear, run, learnt, nowMs } = magnet([{ size: 32 * MIB, part: () => null }, honest])
+  hear(part(1, 0, 32 * MIB))
+  run()
+  assert.ok(learnt() !== null && nowMs() <= 1000)
+})
+
+test('unverified metadata of all peers together stays within 64 MiB', () => {
+  const size = 32 * MIB
+  const { m, hear, gone } = magnet(Array.from({ length: 6 }, () => ({ size, part: () => null })))
+  let peak = 0
+  for (let i = 0; i < size / PART; i++)
+    for (const peer of [...m.peers.keys()]) {
+      hear(part(peer, i, size))
+      const held = [...m.peers.values()].reduce((sum, { parts, got }) => sum + (parts ? got : 0), 0)
+      peak = Math.max(peak, held * PART)
+    }
+  assert.equal(peak, 64 * MIB)
+  assert.ok(gone.length > 0, 'a transfer is still completed and checked')
+})
+
+test('a peer that changes the metadata size during the transfer starts over', () => {
+  const { m, hear } = magnet([{ size: 2 * PART, part: () => null }])
+  hear(part(1, 1, 2 * PART))
+  hear({ ...m.peers.get(1)!.introduced!, metadataBytes: PART })
+  hear(part(1, 0, PART))
+  assert.equal(m.peers.get(1)!.parts, null)
+})

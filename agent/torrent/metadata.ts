@@ -4,7 +4,7 @@
 // their pieces meanwhile is kept, and told to the torrent once it knows what it is made of. Refuses: to
 // believe anything but the hash.
 
-import type { MetadataMessage } from '@skep/wire/extensions.ts'
+import { METADATA_MOST_BYTES, type MetadataMessage } from '@skep/wire/extensions.ts'
 import { bytesOfBits, setBit } from './bits.ts'
 import { Candidates } from './candidates.ts'
 import type { Effects, Greeting, PeerNumber, TorrentEvent } from './events.ts'
@@ -19,8 +19,10 @@ const AGAIN_MS = 30_000
 /** Parts that one peer is asked for at once. */
 const PARTS_AT_ONCE = 8
 const CONNECTIONS_MOST = 30
-/** Of what is put together at a time, if it is of more than one peer. */
-const BYTES_MOST = 32 * 1024 * 1024
+/** Unverified parts held from all peers together. One lying peer cannot crowd out an honest one. */
+const MAX_HELD_PARTS = (2 * METADATA_MOST_BYTES) / PART_BYTES
+/** Weight of the latest interval in `Early.partMs`. */
+const SMOOTHING = 0.1
 /** What a peer may have of pieces before their count is known. */
 const PIECES_MOST = 2 ** 21
 
@@ -48,6 +50,8 @@ type Early = {
   /** The next part to ask for. */
   next: number
   movedMs: number
+  /** Smoothed time between two parts. */
+  partMs: number
   notBeforeMs: number
 }
 
@@ -105,6 +109,7 @@ function meet(m: Metadata, greeting: Greeting, effects: MetadataEffects): void {
     greeting: { ...greeting, peerId: new Uint8Array(greeting.peerId) },
     ...{ introduced: null, bits: new Uint8Array(), choking: true, interested: false },
     ...{ parts: null, got: 0, next: 0, movedMs: m.nowMs, notBeforeMs: 0 },
+    partMs: 0,
   })
   effects.greet(peer)
 }
@@ -117,6 +122,8 @@ function hear(m: Metadata, peer: Early, event: PeerEvent, effects: MetadataEffec
       receive(m, peer, event.message, effects)
       break
     case 'extended-handshake':
+      // The parts received so far do not fit another size.
+      if (peer.parts !== null && event.metadataBytes !== sizeOf(peer)) rest(m, peer)
       peer.introduced = { ...event }
       break
     case 'pex':
@@ -166,15 +173,13 @@ const partsOf = (peer: Early): number => Math.ceil(sizeOf(peer) / PART_BYTES)
 function askNext(m: Metadata, effects: MetadataEffects): void {
   if (m.known) return
   for (;;) {
-    let [active, bytes] = [0, 0]
+    let active = 0
     let best: Early | null = null
     for (const peer of m.peers.values())
-      if (peer.parts !== null) {
-        active += Number(m.nowMs - peer.movedMs < STALLED_MS)
-        bytes += sizeOf(peer)
-      } else if (sizeOf(peer) > 0 && peer.notBeforeMs <= m.nowMs)
+      if (peer.parts !== null) active += Number(m.nowMs - peer.movedMs < STALLED_MS)
+      else if (sizeOf(peer) > 0 && peer.notBeforeMs <= m.nowMs)
         if (best === null || sizeOf(peer) < sizeOf(best)) best = peer
-    if (best === null || active >= ASKED_MOST || (bytes > 0 && bytes + sizeOf(best) > BYTES_MOST)) return
+    if (best === null || active >= ASKED_MOST) return
     best.parts = new Array(partsOf(best))
     best.got = 0
     best.next = 0
@@ -200,9 +205,28 @@ function receive(m: Metadata, peer: Early, message: MetadataMessage, effects: Me
   }
   parts[part] = new Uint8Array(bytes)
   peer.got++
+  peer.partMs += SMOOTHING * (m.nowMs - peer.movedMs - peer.partMs)
   peer.movedMs = m.nowMs
   if (peer.got === parts.length) judge(m, peer, parts as Uint8Array[], effects)
   else if (peer.next < parts.length) effects.askMetadata(peer.greeting.peer, peer.next++)
+  limitMemory(m)
+}
+
+/**
+ * Counts the parts that have arrived, not the sizes that peers claim. Over the limit, the transfer that would
+ * finish last is dropped, so the fastest one always completes.
+ */
+function limitMemory(m: Metadata): void {
+  const sending = [...m.peers.values()].filter(({ parts, got }) => parts !== null && got > 0)
+  if (sending.reduce((sum, { got }) => sum + got, 0) <= MAX_HELD_PARTS) return
+  const remainingMs = (peer: Early): number => {
+    const silentMs = m.nowMs - peer.movedMs
+    return silentMs >= STALLED_MS ? Number.MAX_VALUE : (partsOf(peer) - peer.got) * Math.max(1, peer.partMs)
+  }
+  rest(
+    m,
+    sending.reduce((a, b) => (remainingMs(b) > remainingMs(a) ? b : a)),
+  )
 }
 
 function judge(m: Metadata, peer: Early, parts: readonly Uint8Array[], effects: MetadataEffects): void {

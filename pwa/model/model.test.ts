@@ -7,7 +7,7 @@ import { bytes, duration, percent } from './format.ts'
 import { columns } from './piece-columns.ts'
 import { addressOf, type Route, routeOf } from './route.ts'
 import { counts, mayMove, select } from './selection.ts'
-import { sourceOf } from './source.ts'
+import { sourcesOf } from './source.ts'
 
 test('amounts have the digits that people compare', () => {
   assert.deepEqual(
@@ -28,14 +28,30 @@ test('what is not complete never says 100 %', () => {
 test('a torrent is found in what people share, with words around it', () => {
   const hash = 'c12fe1c06bba254a9dc9f519b335aa7c1367a88a'
   const magnet = `magnet:?xt=urn:btih:${hash}`
-  assert.deepEqual(sourceOf(`Look at this: ${magnet}\nGreat!`), { kind: 'magnet', magnet })
-  assert.deepEqual(sourceOf(` ${hash} `), { kind: 'magnet', magnet })
-  assert.deepEqual(sourceOf('see https://a.example/x.torrent'), {
-    kind: 'url',
-    url: 'https://a.example/x.torrent',
-  })
+  assert.deepEqual(sourcesOf(`Look at this: ${magnet}\nGreat!`), [{ kind: 'magnet', magnet }])
+  assert.deepEqual(sourcesOf(` ${hash} `), [{ kind: 'magnet', magnet }])
+  assert.deepEqual(sourcesOf('see https://a.example/x.torrent'), [
+    {
+      kind: 'url',
+      url: 'https://a.example/x.torrent',
+    },
+  ])
   for (const text of ['', 'hello', 'https://', `${hash}0`, 'javascript:alert(1)'])
-    assert.equal(sourceOf(text), null)
+    assert.deepEqual(sourcesOf(text), [])
+})
+
+test('every pasted link is found', () => {
+  const hash = 'ab'.repeat(20)
+  const magnet = `magnet:?xt=urn:btih:${hash}`
+  const url = 'https://a.example/x.torrent'
+  const links = (text: string) => sourcesOf(text).map((source) => Object.values(source)[1])
+  assert.deepEqual(links(`${magnet}\r\n\n${url} ${magnet}&dn=a b&tr=c\n${hash}`), [
+    magnet,
+    url,
+    `${magnet}&dn=a b&tr=c`,
+    magnet,
+  ])
+  assert.deepEqual(links(`Try ${magnet} or ${magnet} from https://a.example/`), [magnet, magnet])
 })
 
 test('every screen has an address that leads back to it', () => {

@@ -1,16 +1,26 @@
-// What a person pasted, dropped or shared, as a source that an agent can add. Refuses: text that names no
-// torrent.
+// Finds the torrent sources in text that a user pasted, dropped or shared.
 
 import type { CommandInput } from '@skep/wire/control.ts'
+import { isLink, splitLinks } from '@skep/wire/links.ts'
 
 export type Source = Extract<CommandInput, { command: 'add' }>['source']
+export type LinkSource = Exclude<Source, { kind: 'torrent' }>
 
-/** Also from within a message: phones share links with a sentence around them. Null: there is none. */
-export function sourceOf(text: string): Source | null {
-  const magnet = /magnet:\?\S+/i.exec(text)?.[0]
-  if (magnet !== undefined) return { kind: 'magnet', magnet }
-  const hash = /^\s*([0-9a-f]{40}|[a-z2-7]{32})\s*$/i.exec(text)?.[1]
-  if (hash !== undefined) return { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${hash}` }
-  const url = /https?:\/\/\S+/i.exec(text)?.[0]
-  return url !== undefined && URL.canParse(url) ? { kind: 'url', url } : null
+/** Returns every magnet link, info-hash and URL in order. Phones share links with a sentence around them. */
+export function sourcesOf(text: string): LinkSource[] {
+  const hasMagnet = /magnet:\?/i.test(text)
+  return text.split(/[\r\n]+/).flatMap((line) => {
+    const isList = isLink(line.trim().split(/\s/)[0]!)
+    return splitLinks(line.replace(/^\s*#/, '')).flatMap((entry): LinkSource[] => {
+      const magnet = /magnet:\?.*/i.exec(entry)?.[0]
+      // Text after a space belongs to the link only if more parameters follow, as after an unescaped name.
+      if (magnet !== undefined) return [{ kind: 'magnet', magnet: magnet.replace(/\s(?!.*&[\w.]+=).*/, '') }]
+      const url = /https?:\/\/\S+/i.exec(entry)?.[0]
+      // Next to a magnet link, a URL inside a sentence is the page that the link came from.
+      if (url !== undefined) return URL.canParse(url) && (isList || !hasMagnet) ? [{ kind: 'url', url }] : []
+      return /^\w+$/.test(entry) && isLink(entry)
+        ? [{ kind: 'magnet', magnet: `magnet:?xt=urn:btih:${entry}` }]
+        : []
+    })
+  })
 }

@@ -2,11 +2,12 @@
 // look at first.
 
 import type { Added } from '@skep/wire/control.ts'
+import { linkLabel } from '@skep/wire/links.ts'
 import { useState } from 'preact/hooks'
 import { send } from '../commands.ts'
 import { given as files } from '../launch.ts'
 import { addressOf } from '../model/route.ts'
-import { type Source, sourceOf } from '../model/source.ts'
+import { type LinkSource, type Source, sourcesOf } from '../model/source.ts'
 import { Icon } from '../parts/icon.tsx'
 import { Switch } from '../parts/switch.tsx'
 import { words } from '../preferences.ts'
@@ -18,24 +19,31 @@ export function Add({ given }: { given: string }) {
   const [text, write] = useState(given)
   const [problem, complain] = useState('')
   const [choose, wish] = useState(false)
-  const add = async (sources: readonly Source[]): Promise<void> => {
+  const add = async (inputs: readonly Input[]): Promise<void> => {
     complain('')
-    try {
-      location.hash = await addAll(sources, choose ? 'metadata' : 'now')
-    } catch (error) {
-      complain((error as Error).message)
+    const { added, failed } = await addAll(inputs, choose ? 'metadata' : 'now')
+    if (failed.length === 0) {
+      location.hash = screenOf(added)
+      return
     }
+    // The links that failed stay in the field, to be corrected.
+    const links = failed.flatMap(({ input }) => (input instanceof File ? [] : [linkOf(input)]))
+    if (added.length > 0 && links.length > 0) write(links.join('\n'))
+    const lines = failed.map(
+      ({ input, reason }) => `${input instanceof File ? input.name : linkLabel(linkOf(input))}: ${reason}`,
+    )
+    complain([...(added.length > 0 ? [w.addedSome(added.length, inputs.length)] : []), ...lines].join('\n'))
   }
   const submit = (event: Event): void => {
     event.preventDefault()
     if (waiting.length > 0) return void addFiles(waiting)
-    const source = sourceOf(text)
-    if (source === null) complain(w.magnetOrUrl)
-    else void add([source])
+    const sources = sourcesOf(text)
+    if (sources.length === 0) complain(w.magnetOrUrl)
+    else void add(sources)
   }
   const addFiles = async (chosen: Iterable<File>): Promise<void> => {
     files.value = []
-    await add(await Promise.all([...chosen].map(torrentOf)))
+    await add([...chosen])
   }
   return (
     <form class="add" aria-labelledby="title" onSubmit={submit}>
@@ -68,11 +76,26 @@ export function Add({ given }: { given: string }) {
   )
 }
 
-/** Returns the address of the screen that shows them. */
-async function addAll(sources: readonly Source[], start: 'now' | 'metadata'): Promise<string> {
+type Input = LinkSource | File
+
+const linkOf = (source: LinkSource): string => (source.kind === 'url' ? source.url : source.magnet)
+
+/** Adds every input, also after a failure. Never rejects. */
+async function addAll(inputs: readonly Input[], start: 'now' | 'metadata') {
   const added: Added[] = []
-  for (const source of sources) added.push((await send({ command: 'add', source, start })) as Added)
-  const [first, second] = added
+  const failed: { input: Input; reason: string }[] = []
+  for (const input of inputs)
+    try {
+      const source = input instanceof File ? await torrentOf(input) : input
+      added.push((await send({ command: 'add', source, start })) as Added)
+    } catch (error) {
+      failed.push({ input, reason: (error as Error).message })
+    }
+  return { added, failed }
+}
+
+/** Returns the address of the screen that shows them. */
+function screenOf([first, second]: readonly Added[]): string {
   return first === undefined || second !== undefined
     ? addressOf({ screen: 'transfers' })
     : addressOf({ screen: 'torrent', infoHash: first.infoHash, tab: 'files' })

@@ -1,6 +1,6 @@
 // Who was asked for peers: which member of a cluster answered, what it knows, and when it is asked again.
 
-import type { TrackerRow } from '@skep/wire/control.ts'
+import type { TrackerRow, WebSeedRow } from '@skep/wire/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { duration } from '../model/format.ts'
 import { words } from '../preferences.ts'
@@ -9,8 +9,9 @@ import { laterWords } from '../words/later.ts'
 
 export function Trackers() {
   const trackers = details.value?.trackers ?? []
+  const webSeeds = details.value?.webSeeds ?? []
   const nameOf = useMembers()
-  if (trackers.length === 0) return <p class="nothing">{words.value.noTrackers}</p>
+  if (trackers.length + webSeeds.length === 0) return <p class="nothing">{words.value.noTrackers}</p>
   return (
     <ul class="rows">
       {trackers.map((tracker) => (
@@ -21,7 +22,31 @@ export function Trackers() {
           </span>
         </li>
       ))}
+      {webSeeds.map((seed) => (
+        <WebSeed key={seed.url} of={seed} />
+      ))}
     </ul>
+  )
+}
+
+function WebSeed({ of }: { of: WebSeedRow }) {
+  const { url, problem, failedFiles, failedFilesCount } = of
+  const w = laterWords.value
+  return (
+    <li>
+      <bdi class="name">{url}</bdi>
+      <span class={problem === null && failedFilesCount === 0 ? 'facts' : 'facts problem'}>
+        <span>{w.webSeed}</span>
+        {problem === null ? null : <span>{problem}</span>}
+        {failedFilesCount === 0 ? null : <span>{w.failedFiles(failedFilesCount)}</span>}
+      </span>
+      {failedFiles.map((file) => (
+        <span key={file.path} class="facts problem">
+          <bdi>{file.path}</bdi>
+          <span>{file.problem}</span>
+        </span>
+      ))}
+    </li>
   )
 }
 

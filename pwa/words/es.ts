@@ -8,6 +8,7 @@ export const es: Words = {
   settings: 'Ajustes',
   add: 'Añadir',
   addTorrent: 'Añadir un torrent',
+  addedSome: (count: number, all: number) => `Añadidos ${count} de ${all}. Sin añadir:`,
   magnetOrUrl: 'Enlace magnet, info-hash o dirección de un archivo .torrent',
   chooseFile: 'Elegir un archivo .torrent',
   paste: 'Pegar',

@@ -46,6 +46,8 @@ export const laterEn = {
   tooLarge: (most: string) =>
     `Through a cluster, files of up to ${most} can be saved. Open the page at the agent's own address for this one.`,
   nothingHappened: 'Nothing has happened since the agent started.',
+  webSeed: 'Web seed',
+  failedFiles: (count: number) => (count === 1 ? '1 file failed' : `${count} files failed`),
   happened: {
     started: 'Started',
     paused: 'Paused',

@@ -45,6 +45,8 @@ export const laterEs: LaterWords = {
   tooLarge: (most) =>
     `A través de un clúster se pueden guardar archivos de hasta ${most}. Para este, abre la página en la dirección propia del agente.`,
   nothingHappened: 'No ha pasado nada desde que arrancó el agente.',
+  webSeed: 'Semilla web',
+  failedFiles: (count: number) => (count === 1 ? '1 archivo falló' : `${count} archivos fallaron`),
   happened: {
     started: 'En marcha',
     paused: 'En pausa',

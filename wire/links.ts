@@ -1,0 +1,32 @@
+// Splits a pasted list of torrent sources into its entries. Runs in browsers, too.
+
+const BEFORE_LINK = /(?<!\s)\s+(?=magnet:|https?:\/\/)/i
+const INFO_HASH = /^([0-9a-f]{40}|[a-z2-7]{32})$/i
+
+/**
+ * Returns the trimmed entries of `text` without validating them. Each line is an entry, and a line can hold
+ * several links or info-hashes separated by spaces. Other spaces stay, as in a file name or an unescaped
+ * `dn`. Empty lines and lines that start with `#` are skipped.
+ */
+export function splitLinks(text: string): string[] {
+  return text
+    .split(/[\r\n]+/)
+    .map((line) => line.trim())
+    .filter((line) => line !== '' && !line.startsWith('#'))
+    .flatMap((line) => line.split(BEFORE_LINK))
+    .flatMap((entry) => {
+      const words = entry.split(/\s+/)
+      return words.slice(1).every((word) => INFO_HASH.test(word)) && isLink(words[0]!) ? words : [entry]
+    })
+}
+
+/** Whether `entry` has the form of a magnet link, an HTTP URL or an info-hash. */
+export const isLink = (entry: string): boolean =>
+  /^(magnet:|https?:\/\/)/i.test(entry) || INFO_HASH.test(entry)
+
+/** A short form of a link for error messages, without credentials, trackers or a URL's query. */
+export const linkLabel = (link: string): string =>
+  link
+    .replace(/^(https?:\/\/)[^/]*@/i, '$1')
+    .split(/^magnet:/i.test(link) ? /&|(?<=\?)(?:tr|ws|xs)\b/i : '?')[0]!
+    .slice(0, 120)
