@@ -4,8 +4,8 @@
 import * as v from 'valibot'
 
 /** Torrents that one command may name. */
-const TORRENTS_MOST = 10_000
-export const FILES_MOST = 100_000
+const TORRENTS_MOST = 100_000
+export const FILES_MOST = 1_000_000
 const TEXT_MOST = 4096
 
 export const text = v.pipe(v.string(), v.minLength(1), v.maxLength(TEXT_MOST))
@@ -46,11 +46,23 @@ export type PushSubscribed = v.InferOutput<typeof subscription>
 export const torrentVersion = v.picklist(['v1', 'v2', 'hybrid'])
 
 /**
+ * Padded base64 (RFC 4648, section 4). `v.base64()` repeats a regex group, which overflows the stack on a few
+ * megabytes.
+ */
+const base64 = v.pipe(
+  v.string(),
+  v.check(
+    (value) => value.length % 4 === 0 && !/[^A-Za-z0-9+/=]|=[^=]|===/.test(value),
+    'is not valid base64',
+  ),
+)
+
+/**
  * Where a torrent comes from. `torrent`: the bytes of a .torrent file in base64. `url`: of one, by HTTP(S).
  */
 export const source = v.variant('kind', [
   v.strictObject({ kind: v.literal('magnet'), magnet: v.pipe(v.string(), v.maxLength(64 * 1024)) }),
-  v.strictObject({ kind: v.literal('torrent'), torrent: v.pipe(v.string(), v.base64()) }),
+  v.strictObject({ kind: v.literal('torrent'), torrent: base64 }),
   v.strictObject({ kind: v.literal('url'), url: v.pipe(v.string(), v.maxLength(TEXT_MOST), v.url()) }),
 ])
 

@@ -66,3 +66,19 @@ test('what names the protocol and the token is something that a browser lets thr
   socket.onerror = () => {}
   for (const code of Object.values(CLOSE)) assert.ok(code === 1001 || (code >= 3000 && code < 5000))
 })
+
+test('a .torrent file of 32 MiB passes the base64 check, and invalid base64 does not', () => {
+  const add = (torrent: string) => read({ id: 1, command: 'add', source: { kind: 'torrent', torrent } })
+  const large = Buffer.alloc(32 * 1024 * 1024).toString('base64')
+  for (const valid of [large, '', 'AA==', 'AAA=', 'a+/9']) assert.ok(add(valid).ok)
+  for (const invalid of [`!${large.slice(1)}`, 'A', 'A===', 'AA=A', 'AA==AAAA', 'AA A', 'AA-_'])
+    assert.deepEqual(add(invalid), { ok: false, id: 1, reason: 'source.torrent: is not valid base64' })
+})
+
+test('one command can name every torrent of a full agent, or every file of a large torrent', () => {
+  const pause = (count: number) => read({ id: 1, command: 'pause', torrents: Array(count).fill(HASH) })
+  assert.ok(pause(100_000).ok)
+  assert.ok(!pause(100_001).ok)
+  const files = Array.from({ length: 100_001 }, (_, file) => ({ file, priority: 'skip' }))
+  assert.ok(read({ id: 1, command: 'prioritize', torrent: HASH, files }).ok)
+})

@@ -28,6 +28,8 @@ const COMMANDS_MOST = 64
 const BEHIND_BYTES = 1024 * 1024
 /** Between two looks at what it watches, milliseconds. */
 const WATCH_MS = 1000
+/** RFC 6455, section 7.4.1. */
+const CLOSE_INTERNAL_ERROR = 1011
 
 const FEW: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log']
 const ALL: readonly DetailsPart[] = [...FEW, 'pieces']
@@ -85,9 +87,17 @@ export class Page implements Follower {
     this.tell({ kind: 'welcome', agent: options.agent.agentRow() })
   }
 
+  /** Never throws: a bug in parsing a command or in sending its reply closes only this connection. */
   hear(text: string): void {
+    this.handle(text).catch((error: unknown) => {
+      this.o.bug(error, 'message')
+      this.o.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the log of the agent')
+    })
+  }
+
+  private async handle(text: string): Promise<void> {
     const read = readCommand(text)
-    if (read.ok) void this.answer(read.command)
+    if (read.ok) await this.answer(read.command)
     else if (read.id !== null)
       this.tell({ kind: 'reply', id: read.id, error: { code: 'malformed', message: read.reason } })
     else this.o.socket.close(CLOSE.malformed, read.reason)

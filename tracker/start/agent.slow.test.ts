@@ -1,4 +1,4 @@
-// The peer agent beside the tracker of `skep start`: it finds a free port, and nobody misses it when it ends.
+// The peer agent beside the tracker of `skep start`: it finds a free port, and is restarted when it crashes.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -9,7 +9,7 @@ import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/environment.ts'
 import { folder, get, LOCAL, skep } from './process.case.ts'
 
-test('skep start runs an agent; a taken port is said, its end is, and the tracker goes on', async (t) => {
+test('skep start runs an agent; it reports a taken port, and restarts the agent with backoff', async (t) => {
   const dataDir = folder(t)
   // Somebody may have it already: then it is taken as well.
   const taken = createServer().listen(5550, '127.0.0.1')
@@ -36,8 +36,14 @@ test('skep start runs an agent; a taken port is said, its end is, and the tracke
   const http = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
   const agent = await line(/^ready$/)
   process.kill(Number(agent.pid), 'SIGKILL')
-  await said(/the agent ended \(SIGKILL\), the tracker goes on/)
+  await said(/the agent crashed \(SIGKILL\); restarting it in 1 s/)
   assert.equal((await get(http, '/readyz')).status, 200)
+
+  await said(/The peer agent runs, too[\s\S]*The peer agent runs, too/)
+  const pids = [...text().matchAll(/"pid":(\d+)/g)].map(([, pid]) => Number(pid))
+  process.kill(pids.at(-1)!, 'SIGKILL')
+  await said(/the agent crashed \(SIGKILL\); restarting it in 2 s/)
+  // Stopping does not wait for the pending restart.
   child.kill('SIGTERM')
   assert.equal((await ended).code, 0)
 })

@@ -1,5 +1,5 @@
 // The peer agent that skep start runs beside the tracker: a process of its own, so that whatever it does the
-// tracker goes on. Refuses: to start it again, and to know what it does.
+// tracker goes on. A crashed agent is restarted with exponential backoff.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { join } from 'node:path'
@@ -7,7 +7,7 @@ import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { addressesOf } from '@skep/cli/addresses.ts'
 import { type Command, Flag, UsageError } from '@skep/cli/command.ts'
-import { OK } from '@skep/cli/exit-codes.ts'
+import { NO_PERMISSION, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { usersUmask } from '@skep/cli/guard.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { shellWords, skepCommand } from '@skep/cli/paste.ts'
@@ -20,6 +20,11 @@ import { refusedText } from './welcome.ts'
 const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** It tells its trackers that it goes, and has some seconds for it; then it is ended. Milliseconds. */
 const STOP_MS = 15_000
+/** The delay before a restart doubles with each crash. An agent that ran for the max delay resets it. */
+const MIN_RESTART_MS = 1000
+const MAX_RESTART_MS = 60_000
+/** Exit codes without a restart: the user stopped the agent (130: forced), or has to fix its setup. */
+const FINAL_EXIT_CODES = new Set<number | null>([OK, 130, USAGE, NO_PERMISSION])
 
 /** Flags of skep start that are handed on, and the agent's own names for them. */
 const HANDED_ON = [
@@ -100,11 +105,18 @@ export async function startAgent(
 }
 
 export class AgentBeside {
-  private readonly process: ChildProcess
-  private readonly ended: Promise<void>
+  private process!: ChildProcess
+  private ended!: Promise<void>
   private stopping = false
+  private restartMs = MIN_RESTART_MS
+  private restartTimer: NodeJS.Timeout | undefined
 
   constructor(args: readonly string[], variables: NodeJS.ProcessEnv, dataDir: string) {
+    this.start(args, variables, dataDir)
+  }
+
+  private start(args: readonly string[], variables: NodeJS.ProcessEnv, dataDir: string): void {
+    const startedMs = performance.now()
     // Its downloads are as open as the user wants new files.
     const ours = process.umask(usersUmask)
     this.process = spawn(process.execPath, [...process.execArgv, SKEP, ...args], {
@@ -115,24 +127,31 @@ export class AgentBeside {
       windowsHide: true,
     })
     process.umask(ours)
-    for (const stream of [this.process.stdout!, this.process.stderr!])
-      createInterface({ input: stream }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
+    // The streams are missing if the process could not be spawned for lack of file descriptors.
+    for (const stream of [this.process.stdout, this.process.stderr])
+      if (stream) createInterface({ input: stream }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
     this.process.once('message', (places) => STANDARD_OUTPUT.write(agentWelcome(places as Places, dataDir)))
-    this.ended = new Promise((resolve) => {
-      const end = (how: string): void => {
-        if (!this.stopping) say(`the agent ended (${how}), the tracker goes on; --agent off leaves it out`)
-        resolve()
-      }
-      this.process.once('error', (error) => end(error.message))
+    const exit = new Promise<{ code: number | null; cause: string }>((resolve) => {
+      this.process.on('error', ({ message }) => resolve({ code: null, cause: message }))
       this.process.once('close', (code, signal) =>
-        end(signal ?? (code === OK ? 'stopped' : `exit code ${code}`)),
+        resolve({ code, cause: signal ?? (code === OK ? 'stopped' : `exit code ${code}`) }),
       )
+    })
+    this.ended = exit.then(({ code, cause }) => {
+      if (this.stopping) return
+      if (FINAL_EXIT_CODES.has(code))
+        return say(`the agent ended (${cause}), the tracker goes on; --agent off leaves it out`)
+      if (performance.now() - startedMs >= MAX_RESTART_MS) this.restartMs = MIN_RESTART_MS
+      say(`the agent crashed (${cause}); restarting it in ${this.restartMs / 1000} s`)
+      this.restartTimer = setTimeout(() => this.start(args, variables, dataDir), this.restartMs).unref()
+      this.restartMs = Math.min(2 * this.restartMs, MAX_RESTART_MS)
     })
   }
 
   /** Resolves once it has ended, which takes some seconds at most. */
   async stop(): Promise<void> {
     this.stopping = true
+    clearTimeout(this.restartTimer)
     this.process.kill('SIGTERM')
     const late = setTimeout(() => this.process.kill('SIGKILL'), STOP_MS)
     await this.ended
