@@ -117,7 +117,7 @@ export async function fetchExactSource(
 /** Throws `Refusal`. */
 export function readLink(link: string): Found {
   const read = readMagnet(link)
-  if (!read.ok) throw new Refusal('malformed', `this is no magnet link: ${read.reason}`)
+  if (!read.ok) throw new Refusal('malformed', `invalid magnet link: ${read.reason}`)
   const { infoHashV1, infoHashV2, name, trackers, webSeeds } = read.magnet
   const tiers = trackers.map((url) => [url])
   return { infoHashV1, infoHashV2, name, tiers, webSeeds, link, file: null }
@@ -168,7 +168,7 @@ export function withTiers(bytes: Uint8Array, tiers: Kept['tiers']): Uint8Array {
 /** Throws `Refusal`. */
 export function readTorrent(bytes: Uint8Array): Found {
   const read = readMetainfo(bytes, hash)
-  if (!read.ok) throw new Refusal('malformed', `this is no .torrent file: ${read.reason}`)
+  if (!read.ok) throw new Refusal('malformed', `invalid .torrent file: ${read.reason}`)
   const { infoHashV1, infoHashV2, name, tiers, webSeeds } = read.metainfo
   const file = { bytes, contents: read.metainfo }
   return { infoHashV1, infoHashV2, name, tiers, webSeeds, link: null, file }

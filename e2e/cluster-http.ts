@@ -1,7 +1,7 @@
 // An announce of a cluster's client by HTTP, from one of its addresses. Refuses: to send anything twice.
 
 import { Agent, request } from 'node:http'
-import { type AnnounceRequest, announceQuery, decodeAnnounceReply } from '@skep/wire/http-tracker.ts'
+import { type AnnounceRequest, announceQuery, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import type { Told } from './cluster-history.ts'
 
 const OK = 200
@@ -38,7 +38,7 @@ export function announceByHttp(
 }
 
 function toldBy(body: Uint8Array): Told {
-  const reply = decodeAnnounceReply(body)
+  const reply = strictAnnounceReply(body)
   if (reply.kind !== 'announce') return { kind: 'error', message: reply.reason }
   const counts = { seeders: reply.complete ?? 0, leechers: reply.incomplete ?? 0 }
   return { kind: 'announce', counts, peers: reply.peers }

@@ -63,6 +63,7 @@ export const trackerTargets = (): FuzzTarget[] => [
       onPeers: () => {},
       onExternalAddress: () => {},
       onTrackerId: () => {},
+      resolveNames: () => 0,
     }
     const reply = httpReply({ status, retryAfterSeconds, bytes, address: '192.0.2.1' }, listening)
     const text = reply.kind === 'answered' ? reply.warning : reply.reason

@@ -185,6 +185,6 @@ async function readTorrent(path: string): Promise<Metainfo> {
       throw refused(fileFault(error))
     })
   const read = readMetainfo(bytes, (name, content) => createHash(name).update(content).digest())
-  if (!read.ok) throw refused(`this is no .torrent file: ${read.reason}`)
+  if (!read.ok) throw refused(`invalid .torrent file: ${read.reason}`)
   return read.metainfo
 }

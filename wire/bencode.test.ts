@@ -75,19 +75,19 @@ test('random bytes never throw', () => {
 })
 
 const refusals: readonly (readonly [string, string, RegExp])[] = [
-  ['nothing', '', /no value/],
+  ['nothing', '', /expected a value, found the end of the input/],
   ['a string cut short', '5:abcd', /longer than the input/],
-  ['a negative length', 'l-3:e', /no value/],
+  ['a negative length', 'l-3:e', /expected a value, found "-"/],
   ['a huge length', '99999999999999999999:a', /longer than the input/],
-  ['an unclosed list', 'li1e', /no value/],
-  ['an unclosed dictionary', 'd1:a', /no value/],
-  ['a dictionary key that is no string', 'di1ei2ee', /no string/],
-  ['a key twice', 'd1:ai1e1:ai2ee', /twice/],
-  ['an empty integer', 'ie', /no integer/],
+  ['an unclosed list', 'li1e', /end of the input/],
+  ['an unclosed dictionary', 'd1:a', /end of the input/],
+  ['a dictionary key that is no string', 'di1ei2ee', /expected a string as dictionary key/],
+  ['a key twice', 'd1:ai1e1:ai2ee', /the key "a" occurs twice/],
+  ['an empty integer', 'ie', /expected the digits/],
   ['minus zero', 'i-0e', /leading zero/],
   ['a leading zero', 'i01e', /leading zero/],
   ['a leading zero in a length', '01:a', /leading zero/],
-  ['a fraction', 'i1.5e', /no integer/],
+  ['a fraction', 'i1.5e', /expected "e" at the end of an integer, found "."/],
   ['an integer beyond 64 bits by far', `i${'9'.repeat(21)}e`, /too long/],
   ['trailing bytes', 'i1ei2e', /after the value/],
   ['a nest of lists', 'l'.repeat(50_000), /deeper than 32/],
@@ -99,6 +99,22 @@ for (const [name, text, reason] of refusals)
     assert(!decoded.ok)
     assert.match(decoded.reason, reason)
   })
+
+test('lenient decoding accepts the irregular bencode that other clients accept', () => {
+  const limits = { depth: 9, bytes: 99, values: 9, lenient: true }
+  for (const [text, value] of [
+    ['i1e\r\n<html>', 1],
+    ['i007e', 7],
+    ['i-0e', 0],
+    ['i+5e', 5],
+    ['ie', 0],
+    ['i-1.5e', -1.5],
+    ['01:a', bytes('a')],
+    ['d1:ai1e1:ai2e1:bi3ee', new Map(Object.entries({ a: 1, b: 3 }))],
+  ] as const)
+    assert.deepEqual(decode(bytes(text), limits), { ok: true, value }, text)
+  for (const text of ['li1e', '5:abcd', 'i1xe', ' i1e']) assert(!decode(bytes(text), limits).ok, text)
+})
 
 test('limits of size and number hold', () => {
   assert(!decode(bytes('i1e'), { depth: 1, bytes: 2, values: 9 }).ok)

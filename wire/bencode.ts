@@ -1,6 +1,6 @@
 // Bencode (BEP 3): decode with limits, encode in canonical order. Strings are bytes; dictionary keys are
 // strings with one character a byte (latin1), so that an info_hash survives as a key. Refuses: to guess text
-// encodings, input that is deeper, larger or longer than it was told to take, trailing bytes, a key twice.
+// encodings, input that is deeper, larger or longer than it was told to take.
 // Key order is not required of others (many trackers get it wrong) and always kept by `encode`.
 
 export type Bencode = number | bigint | Uint8Array | readonly Bencode[] | ReadonlyMap<string, Bencode>
@@ -25,12 +25,21 @@ export type BencodeLimits = {
   readonly bytes: number
   /** Values in all, keys included. */
   readonly values: number
+  /**
+   * Accept what libtorrent, Transmission or aria2 accept: bytes after the value (ignored), duplicate keys
+   * (the first wins, as in libtorrent), leading zeros, and integers such as `i-0e`, `i+1e`, `ie` or `i1.5e`.
+   * A decoded number may then be a fraction.
+   */
+  readonly lenient?: boolean
 }
 
 const DEFAULT_LIMITS: BencodeLimits = { depth: 32, bytes: 16 * 1024 * 1024, values: 1_000_000 }
 
 type Refused = { readonly ok: false; readonly reason: string; readonly at: number }
 export type Decoded = { readonly ok: true; readonly value: Bencode } | Refused
+
+/** The text of a decoding error for users, with the offset at which it occurred. */
+export const describeError = ({ reason, at }: Refused): string => `invalid bencode at byte ${at}: ${reason}`
 
 /** A member of a dictionary: what it says, and the bytes that say it. */
 export type Member = { readonly value: Bencode; readonly raw: Uint8Array }
@@ -49,19 +58,25 @@ const END = 0x65
 const INTEGER = 0x69
 const LIST = 0x6c
 const MINUS = 0x2d
+const PLUS = 0x2b
+const POINT = 0x2e
 const ZERO = 0x30
 /** Digits of the longest integer taken: those of 2^64. */
 const INTEGER_DIGITS = 20
+const TRUNCATED_STRING = 'a string is longer than the input, which may be truncated'
 
 const isDigit = (byte: number | undefined) => byte !== undefined && byte >= ZERO && byte <= ZERO + 9
 
-/** Decodes one value that fills `bytes` exactly. Never throws; strings are views into `bytes`. */
+/**
+ * Decodes one value that fills `bytes` exactly, unless `limits.lenient` is set.
+ * Never throws; strings are views into `bytes`.
+ */
 export function decode(bytes: Uint8Array, limits: BencodeLimits = DEFAULT_LIMITS): Decoded {
   return whole(bytes, limits, (reader) => reader.value(0))
 }
 
 /**
- * Decodes a dictionary that fills `bytes` exactly, each member with its bytes as they stand: what is encoded
+ * Decodes a dictionary as `decode` does, each member with its bytes as they stand: what is encoded
  * again may be other bytes, and have another hash. Never throws; `raw` and strings are views into `bytes`.
  */
 export function decodeMembers(
@@ -76,11 +91,17 @@ function whole<T>(
   limits: BencodeLimits,
   read: (reader: Reader) => T,
 ): { readonly ok: true; readonly value: T } | Refused {
-  if (bytes.length > limits.bytes) return { ok: false, reason: `more than ${limits.bytes} bytes`, at: 0 }
+  if (bytes.length > limits.bytes)
+    return {
+      ok: false,
+      reason: `the input has ${bytes.length} bytes; the limit is ${limits.bytes}`,
+      at: limits.bytes,
+    }
   const reader = new Reader(bytes, limits)
   try {
     const value = read(reader)
-    if (reader.at !== bytes.length) throw new Malformed('bytes after the value', reader.at)
+    if (reader.at !== bytes.length && !limits.lenient)
+      throw new Malformed('unexpected bytes after the value', reader.at)
     return { ok: true, value }
   } catch (error) {
     if (error instanceof Malformed) return { ok: false, reason: error.message, at: error.at }
@@ -101,12 +122,13 @@ class Reader {
 
   value(depth: number): Bencode {
     if (++this.values > this.limits.values)
-      throw new Malformed(`more than ${this.limits.values} values`, this.at)
+      throw new Malformed(`the input has more than the limit of ${this.limits.values} values`, this.at)
     const byte = this.bytes[this.at]
     if (isDigit(byte)) return this.string()
     if (byte === INTEGER) return this.integer()
-    if (byte !== LIST && byte !== DICTIONARY) throw new Malformed('no value here', this.at)
-    if (depth >= this.limits.depth) throw new Malformed(`deeper than ${this.limits.depth}`, this.at)
+    if (byte !== LIST && byte !== DICTIONARY) throw this.expected('a value')
+    if (depth >= this.limits.depth)
+      throw new Malformed(`values are nested deeper than ${this.limits.depth} levels`, this.at)
     this.at++
     return byte === LIST ? this.list(depth + 1) : this.dictionary(() => this.value(depth + 1))
   }
@@ -119,7 +141,7 @@ class Reader {
   }
 
   members(): Map<string, Member> {
-    if (this.bytes[this.at] !== DICTIONARY) throw new Malformed('no dictionary here', this.at)
+    if (this.bytes[this.at] !== DICTIONARY) throw this.expected('a dictionary')
     this.at++
     return this.dictionary(() => {
       const start = this.at
@@ -134,8 +156,9 @@ class Reader {
       const start = this.at
       this.values++
       const key = latin1(this.string())
-      if (dictionary.has(key)) throw new Malformed('a key twice', start)
-      dictionary.set(key, member())
+      if (!dictionary.has(key)) dictionary.set(key, member())
+      else if (this.limits.lenient) member()
+      else throw new Malformed(`the key ${quote(key)} occurs twice`, start)
     }
     this.at++
     return dictionary
@@ -146,34 +169,64 @@ class Reader {
     let length = 0
     while (isDigit(this.bytes[this.at])) {
       length = length * 10 + this.bytes[this.at++]! - ZERO
-      if (length > this.bytes.length) throw new Malformed('string longer than the input', start)
+      if (length > this.bytes.length) throw new Malformed(TRUNCATED_STRING, start)
     }
-    if (this.at === start || this.bytes[this.at] !== COLON) throw new Malformed('no string here', start)
-    if (this.bytes[start] === ZERO && this.at - start > 1) throw new Malformed('leading zero', start)
+    if (this.at === start) throw this.expected('a string as dictionary key')
+    if (this.bytes[this.at] !== COLON) throw this.expected('":" after the length of a string')
+    if (this.bytes[start] === ZERO && this.at - start > 1 && !this.limits.lenient)
+      throw new Malformed('the length of a string has a leading zero', start)
     const from = this.at + 1
-    if (from + length > this.bytes.length) throw new Malformed('string longer than the input', start)
+    if (from + length > this.bytes.length) throw new Malformed(TRUNCATED_STRING, start)
     this.at = from + length
     return this.bytes.subarray(from, this.at)
   }
 
   private integer(): number | bigint {
     const start = this.at++
+    const { lenient } = this.limits
     const negative = this.bytes[this.at] === MINUS
-    if (negative) this.at++
-    const first = this.at
-    let text = negative ? '-' : ''
-    while (isDigit(this.bytes[this.at])) {
-      if (this.at - first >= INTEGER_DIGITS) throw new Malformed('integer too long', start)
-      text += String.fromCharCode(this.bytes[this.at++]!)
+    if (negative || (lenient && this.bytes[this.at] === PLUS)) this.at++
+    const digits = this.digits(start)
+    const text = `${negative ? '-' : ''}${digits || '0'}`
+    let fraction = ''
+    if (!lenient) {
+      if (digits === '') throw this.expected('the digits of an integer')
+      if (digits[0] === '0' && text !== '0') throw new Malformed('an integer has a leading zero', start)
+    } else if (this.bytes[this.at] === POINT) {
+      this.at++
+      fraction = `.${this.digits(start)}`
     }
-    if (this.at === first || this.bytes[this.at] !== END) throw new Malformed('no integer here', start)
-    const leadingZero = this.bytes[first] === ZERO && (negative || this.at - first > 1)
-    if (leadingZero) throw new Malformed('leading zero', start)
+    if (this.bytes[this.at] !== END) throw this.expected('"e" at the end of an integer')
     this.at++
-    const value = Number(text)
-    return Number.isSafeInteger(value) ? value : BigInt(text)
+    // `|| 0` turns -0 into 0.
+    return Number.isSafeInteger(Number(text)) ? Number(text + fraction) || 0 : BigInt(text)
+  }
+
+  private digits(start: number): string {
+    let digits = ''
+    while (isDigit(this.bytes[this.at])) {
+      if (digits.length === INTEGER_DIGITS)
+        throw new Malformed(`an integer is too long; the limit is ${INTEGER_DIGITS} digits`, start)
+      digits += String.fromCharCode(this.bytes[this.at++]!)
+    }
+    return digits
+  }
+
+  private expected(what: string): Malformed {
+    const byte = this.bytes[this.at]
+    const found =
+      byte === undefined
+        ? 'the end of the input'
+        : byte >= 0x20 && byte < 0x7f
+          ? quote(String.fromCharCode(byte))
+          : `the byte 0x${byte.toString(16).padStart(2, '0')}`
+    return new Malformed(`expected ${what}, found ${found}`, this.at)
   }
 }
+
+/** Untrusted text for an error message: in quotes, at most 80 characters, without control characters. */
+export const quote = (text: string): string =>
+  JSON.stringify(text.slice(0, 80).replace(/\p{C}/gu, '?') + (text.length > 80 ? '...' : ''))
 
 /** Bytes as a string with one character a byte. */
 export function latin1(bytes: Uint8Array): string {

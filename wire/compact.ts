@@ -26,6 +26,10 @@ export function encodePeers(peers: readonly Peer[], family: 4 | 6): Uint8Array {
   return bytes
 }
 
+/** `bytes` without a truncated peer at the end. */
+export const wholePeers = (bytes: Uint8Array, family: 4 | 6): Uint8Array =>
+  bytes.subarray(0, bytes.length - (bytes.length % (family === 4 ? PEER4_BYTES : PEER6_BYTES)))
+
 /** The peers in `bytes`; null if its length is no multiple of a peer of that family. */
 export function decodePeers(bytes: Uint8Array, family: 4 | 6): Peer[] | null {
   const size = family === 4 ? PEER4_BYTES : PEER6_BYTES

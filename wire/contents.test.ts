@@ -1,4 +1,4 @@
-// What an info dictionary says of files and pieces, in all versions, and names that mean harm.
+// What an info dictionary says of files and pieces, in all versions, and unusual names.
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
@@ -107,22 +107,12 @@ const both = (path: string, first: number, second: number, before = 0) =>
     'file tree': { a: { '': { length: second, 'pieces root': root } } },
   })
 const refusals: readonly (readonly [string, Uint8Array, RegExp])[] = [
-  ['a path that leads out', listed(['..', 'x']), /name may not be "\.\."/],
-  ['a path with a path in it', listed(['a/../../x']), /name may not be/],
-  ['a path that is cut short by the system', listed(['a\0b']), /name may not be/],
-  ['a file without a name', listed(['']), /name may not be ""/],
-  ['a file without a path', listed([]), /no "path"/],
-  ['a path of numbers', listed([7]), /no text/],
-  ['a folder that leads out', listed(['x'], { name: '..' }), /name may not be/],
+  ['a file without a path', listed([]), /^info.files\[0\].path is an empty list; expected/],
+  ['a path of numbers', listed(['a', 7]), /^info.files\[0\].path\[1\] is 7; expected a string/],
   [
-    'a tree that leads out',
-    encode({
-      name: 'n',
-      'piece length': PIECE,
-      'meta version': 2,
-      'file tree': { '..': { x: { '': { length: 0 } } } },
-    }),
-    /name may not be/,
+    'a long name that is repeated in the paths of many files',
+    listed([], { name: 'n'.repeat(2 ** 17), files: Array(1024).fill({ length: 1, path: ['a'] }) }),
+    /paths of all files have 134219776 characters; the limit is 134217728/,
   ],
   [
     'a size that no memory has room to count the pieces of',
@@ -132,12 +122,9 @@ const refusals: readonly (readonly [string, Uint8Array, RegExp])[] = [
       'meta version': 2,
       'file tree': { x: { '': { length: 2 ** 50, 'pieces root': root } } },
     }),
-    /at most 2097152/,
+    /the limit is 2097152/,
   ],
-  ['two versions with other names', both('b', 5, 5), /"b" of 5 bytes, and "a" of 5/],
-  ['two versions with other sizes', both('a', 5, 6), /"a" of 5 bytes, and "a" of 6/],
-  ['two versions whose pieces differ', both('a', 5, 5, 7), /"a" does not begin with a piece/],
-  ['a list', encode([]), /is a dictionary/],
+  ['a list', encode([]), /^info is an empty list; expected a dictionary/],
 ]
 for (const [name, info, reason] of refusals)
   test(`refused: ${name}`, () => {
@@ -145,3 +132,41 @@ for (const [name, info, reason] of refusals)
     assert(!read.ok)
     assert.match(read.reason, reason)
   })
+
+test('names are returned as the torrent spells them, without empty path components', () => {
+  for (const name of ['.', '..', 'AC/DC', '/etc', 'a/../../x', 'a\\b', 'a\0b']) {
+    const v1 = good(listed(['', name, '', 'f'], { name }))
+    assert.deepEqual([v1.name, v1.files[0]!.path], [name, [name, 'f']])
+    const tree = { [name]: { f: { '': { length: 0 } } } }
+    const v2 = good(encode({ name, 'piece length': PIECE, 'meta version': 2, 'file tree': tree }))
+    assert.deepEqual(v2.files[0]!.path, [name, 'f'])
+  }
+  assert.deepEqual(good(listed(['', ''])).files[0]!.path, ['_'])
+  const nameless = good(listed(['a'], { name: '' }))
+  assert.equal(nameless.name, nameless.infoHashV1!.toHex())
+})
+
+test('a hybrid torrent with an unusable v2 half is read as v1', () => {
+  assert.notEqual(good(both('a', 5, 5)).infoHashV2, null)
+  for (const info of [
+    both('b', 5, 5),
+    both('a', 5, 6),
+    both('a', 5, 5, 7),
+    listed(['a'], { 'meta version': 2 }),
+    listed(['a'], { 'meta version': 3 }),
+  ]) {
+    const { infoHashV1, infoHashV2, files } = good(info)
+    assert.deepEqual([infoHashV1, infoHashV2, files.at(-1)!.piecesRoot], [hash('sha1', info), null, null])
+  }
+})
+
+test('irregular fields that another client accepts do not reject the torrent', () => {
+  const file = { length: 5, path: ['a'] }
+  const paths = (more: Record<string, Encodable>) =>
+    good(listed(['a'], more)).files.map(({ path }) => path[0])
+  assert.deepEqual(paths({ files: [{ attr: 'l', path: ['link'] }, file] }), ['link', 'a'])
+  assert.deepEqual(paths({ files: [{ ...file, 'path.utf-8': 'b' }] }), ['a'])
+  assert.deepEqual(paths({ files: '', length: 5 }), ['n'])
+  for (const version of [0, '2']) assert.deepEqual(paths({ 'meta version': version }), ['a'])
+  assert.equal(good(listed(['a'], { pieces: new Uint8Array(24) })).pieceHashes!.length, 20)
+})

@@ -1,6 +1,5 @@
-// Names in a torrent: text of the bytes that stand there, and whether it may become a file. Refuses: to guess
-// encodings, and names that lead elsewhere. What a file system cannot hold (reserved names, two that differ
-// in case alone, names too long) is the disk's to judge.
+// Decodes the names in a torrent to text, without guessing encodings. Names stay as the torrent spells them:
+// they may be `..` or contain `/`. agent/disk/names.ts makes them safe to use on disk.
 
 import { type Bencode, latin1 } from './bencode.ts'
 
@@ -14,14 +13,17 @@ export const isDictionary = (value: Bencode | undefined): value is Dictionary =>
 /** Of an encoding's name. */
 const LABEL_MOST_BYTES = 40
 
+/** The name of a file whose path has only empty components, as in libtorrent. */
+const UNNAMED_FILE = '_'
+
 const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 const lenient = new TextDecoder('utf-8', { ignoreBOM: true })
 
 export type Names = {
-  /** The name under this key: safe to join to a folder. */
-  readonly of: (from: Dictionary, key: string) => string
-  /** `path` of a file in version 1. */
-  readonly ofPath: (file: Dictionary) => readonly string[]
+  /** `name` of an info dictionary; undefined if it is missing or empty. */
+  readonly ofTorrent: (info: Dictionary) => string | undefined
+  /** `path` of a v1 file, without empty components. `field` names the file in errors. Throws `Refused`. */
+  readonly ofPath: (file: Dictionary, field: string) => readonly string[]
   /** A key of the file tree of version 2. */
   readonly ofKey: (key: string) => string
 }
@@ -35,33 +37,36 @@ export function namesIn(encoding: string): Names {
     other ??= decoderOf(encoding)
     return (other === null ? undefined : strictly(other, bytes)) ?? lenient.decode(bytes)
   }
-  const member = (from: Dictionary, key: string): Bencode | undefined =>
-    from.get(`${key}.utf-8`) ?? from.get(key)
   return {
-    of(from, key) {
-      const said = [from.get(`${key}.utf-8`), from.get(key)].find(
-        (one) => one instanceof Uint8Array && one.length > 0,
-      )
-      if (said === undefined) throw new Refused(`no "${key}" in it`)
-      return safe(textOf(said as Uint8Array))
+    ofTorrent(info) {
+      const name = [info.get('name.utf-8'), info.get('name')].find(isNonEmptyString)
+      return name && textOf(name)
     },
-    ofPath(file) {
-      const path = member(file, 'path')
-      if (!isList(path) || path.length === 0) throw new Refused('a file in "files" has no "path"')
-      return path.map((part) => {
-        if (!(part instanceof Uint8Array)) throw new Refused('a "path" has a part that is no text')
-        return safe(textOf(part))
-      })
+    ofPath(file, field) {
+      const path = [file.get('path.utf-8'), file.get('path')].filter(isList).find(({ length }) => length > 0)
+      if (path === undefined) throw invalid(`${field}.path`, file.get('path'), 'a non-empty list of strings')
+      const bad = path.findIndex((component) => !(component instanceof Uint8Array))
+      if (bad >= 0) throw invalid(`${field}.path[${bad}]`, path[bad], 'a string')
+      const components = path.filter(isNonEmptyString).map(textOf)
+      return components.length > 0 ? components : [UNNAMED_FILE]
     },
     ofKey: (key) =>
-      safe(/^[\0-\x7f]*$/.test(key) ? key : textOf(Uint8Array.from(key, (byte) => byte.charCodeAt(0)))),
+      /[^\0-\x7f]/.test(key) ? textOf(Uint8Array.from(key, (byte) => byte.charCodeAt(0))) : key,
   }
 }
 
-/** A name of one file or folder, wherever it is put. */
-function safe(name: string): string {
-  if (name !== '' && name !== '.' && name !== '..' && !name.includes('/') && !name.includes('\0')) return name
-  throw new Refused(`a file's name may not be ${JSON.stringify(name.slice(0, 80))}`)
+const isNonEmptyString = (value: Bencode | undefined): value is Uint8Array =>
+  value instanceof Uint8Array && value.length > 0
+
+/** The error for a field that is missing or has the wrong type or value. */
+export const invalid = (field: string, value: Bencode | undefined, expected: string): Refused =>
+  new Refused(`${field} is ${describeValue(value)}; expected ${expected}`)
+
+function describeValue(value: Bencode | undefined): string {
+  if (value === undefined) return 'missing'
+  if (value instanceof Uint8Array) return `a string of ${value.length} bytes`
+  if (isList(value)) return value.length === 0 ? 'an empty list' : 'a list'
+  return isDictionary(value) ? 'a dictionary' : String(value)
 }
 
 function strictly(decoder: TextDecoder, bytes: Uint8Array): string | undefined {

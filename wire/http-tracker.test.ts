@@ -15,6 +15,8 @@ import {
   percentEncode,
   scrapeQuery,
   scrapeUrl,
+  strictAnnounceReply,
+  strictScrapeReply,
 } from './http-tracker.ts'
 import { formatIPv6, parseIPv6 } from './ip.ts'
 
@@ -93,23 +95,43 @@ test('replies as other trackers write them are read', () => {
   })
 })
 
-const malformed: readonly (readonly [string, string])[] = [
-  ['a web page', '<!doctype html>'],
-  ['a list', 'le'],
-  ['no interval', 'd5:peers0:e'],
-  ['half a peer', 'd8:intervali9e5:peers5:abcdee'],
-  ['half an IPv6 peer', 'd8:intervali9e6:peers65:abcdee'],
-  ['a peer without port', 'd8:intervali9e5:peersld2:ip7:1.2.3.4eee'],
-  ['a port beyond 65535', 'd8:intervali9e5:peersld2:ip7:1.2.3.44:porti65536eeee'],
-  ['peers that are a number', 'd8:intervali9e5:peersi1ee'],
+test('a response that is not a bencoded dictionary is rejected with the reason', () => {
+  for (const [text, reason] of [
+    ['<!doctype html>', 'invalid bencode at byte 0: expected a value, found "<"'],
+    ['', 'invalid bencode at byte 0: expected a value, found the end of the input'],
+    ['le', 'the response is not a bencoded dictionary'],
+  ] as const)
+    assert.deepEqual(decodeAnnounceReply(bytes(text)), { kind: 'malformed', reason })
+})
+
+const PEER = 'd2:ip7:1.2.3.44:porti257ee'
+const COMPACT = '\x01\x02\x03\x04\x01\x01'
+const irregular: readonly (readonly [name: string, text: string, intervalSeconds?: number])[] = [
+  ['a trailing newline', `d8:intervali9e5:peers6:${COMPACT}e\n`],
+  ['a duplicate key', `d8:intervali9e8:intervali5e5:peers6:${COMPACT}e`],
+  ['a fractional interval', `d8:intervali9.5e5:peers6:${COMPACT}e`],
+  ['no interval', `d5:peers6:${COMPACT}e`, 1800],
+  ['an interval that is a string', `d8:interval1:95:peers6:${COMPACT}e`, 1800],
+  ['half a peer', `d8:intervali9e5:peers9:${COMPACT}abce`],
+  ['half an IPv6 peer', `d8:intervali9e5:peers6:${COMPACT}6:peers65:abcdee`],
+  ['peers6 as a list', `d8:intervali9e6:peers6l${PEER}ee`],
+  ['a peer without a port', `d8:intervali9e5:peersld2:ip7:4.3.2.1e${PEER}ee`],
+  ['a port beyond 65535', `d8:intervali9e5:peersld2:ip7:4.3.2.14:porti65536ee${PEER}ee`],
+  ['a peer that is not a dictionary', `d8:intervali9e5:peersl0:${PEER}ee`],
+  ['peers6 as a number', `d8:intervali9e5:peers6:${COMPACT}6:peers6i0ee`],
 ]
-for (const [name, text] of malformed)
-  test(`no reply: ${name}`, () => {
-    assert.equal(decodeAnnounceReply(bytes(text)).kind, 'malformed')
+for (const [name, text, intervalSeconds = 9] of irregular)
+  test(`a response with ${name} yields its valid peer, and fails the strict check`, () => {
+    const peers = [{ address: '1.2.3.4', port: 257 }]
+    assert.deepEqual(decodeAnnounceReply(bytes(text)), { kind: 'announce', intervalSeconds, peers })
+    assert.equal(strictAnnounceReply(bytes(text)).kind, 'malformed')
   })
 
-test('a scrape with a hash of another length is none', () => {
-  assert.equal(decodeScrapeReply(bytes('d5:filesd3:abcd8:completei1eeee')).kind, 'malformed')
+test('an invalid scrape entry is skipped, and fails the strict check', () => {
+  const response = bytes(`d5:filesd3:abcde20:${'a'.repeat(20)}d8:completei1eeee`)
+  const files = new Map([['61'.repeat(20), { complete: 1, downloaded: 0, incomplete: 0 }]])
+  assert.deepEqual(decodeScrapeReply(response), { kind: 'scrape', files })
+  assert.equal(strictScrapeReply(response).kind, 'malformed')
   assert.equal(decodeScrapeReply(bytes('de')).kind, 'malformed')
 })
 

@@ -2,12 +2,22 @@
 // and the query strings that ask for them. For clients, tests and tools; the tracker builds its own answers
 // without objects. Refuses: sockets, redirects, anything that is no tracker reply.
 
-import { type Bencode, type BencodeLimits, decode, type Encodable, encode, latin1 } from './bencode.ts'
-import { decodePeers, encodePeers } from './compact.ts'
+import {
+  type Bencode,
+  type BencodeLimits,
+  decode,
+  describeError,
+  type Encodable,
+  encode,
+  latin1,
+} from './bencode.ts'
+import { decodePeers, encodePeers, wholePeers } from './compact.ts'
 import { formatIPv4, formatIPv6, parseIPv6 } from './ip.ts'
 
 /** Largest reply a client should read: 1000 peers of both families with room to spare. */
-export const REPLY_LIMITS: BencodeLimits = { depth: 8, bytes: 1024 * 1024, values: 20_000 }
+export const REPLY_LIMITS: BencodeLimits = { depth: 32, bytes: 1024 * 1024, values: 200_000 }
+/** For a response without `interval`, as in libtorrent. */
+const DEFAULT_INTERVAL_SECONDS = 1800
 
 export type AnnounceEvent = 'started' | 'completed' | 'stopped' | 'paused' | ''
 
@@ -171,18 +181,33 @@ export function encodeScrapeReply(reply: ScrapeReply): Uint8Array {
 type Members = ReadonlyMap<string, Bencode>
 
 /**
- * Reads a reply to an announce. Lenient where trackers differ: either peer form, `peers` missing, unknown
- * keys.
+ * Decodes an announce response. Accepts what libtorrent, Transmission or aria2 accept: irregular bencode,
+ * no `interval`, either peer format under `peers` and `peers6`. Invalid peers are skipped. Never throws.
  */
-export function decodeAnnounceReply(bytes: Uint8Array): AnnounceReply | FailureReply | NoReply {
-  const members = dictionaryOf(bytes)
+export const decodeAnnounceReply = (bytes: Uint8Array): AnnounceReply | FailureReply | NoReply =>
+  announceReplyOf(bytes, false)
+
+/** Decodes a scrape response as leniently as `decodeAnnounceReply`. Invalid entries are skipped. */
+export const decodeScrapeReply = (bytes: Uint8Array): ScrapeReply | FailureReply | NoReply =>
+  scrapeReplyOf(bytes, false)
+
+/** For checking a tracker: any irregularity makes the response `malformed`. */
+export const strictAnnounceReply: typeof decodeAnnounceReply = (bytes) => announceReplyOf(bytes, true)
+export const strictScrapeReply: typeof decodeScrapeReply = (bytes) => scrapeReplyOf(bytes, true)
+
+const malformed = (reason: string): NoReply => ({ kind: 'malformed', reason })
+
+function announceReplyOf(bytes: Uint8Array, strict: boolean): AnnounceReply | FailureReply | NoReply {
+  const members = dictionaryOf(bytes, strict)
   if (!(members instanceof Map)) return members as NoReply
   const failure = failureOf(members)
   if (failure !== null) return failure
-  const intervalSeconds = count(members, 'interval')
-  if (intervalSeconds === undefined) return { kind: 'malformed', reason: 'no interval' }
-  const peers = peersOf(members)
-  if (peers === null) return { kind: 'malformed', reason: 'peers are no list of peers' }
+  const problems: string[] = []
+  const interval = count(members, 'interval')
+  if (interval === undefined) problems.push('"interval" is missing or is not a non-negative integer')
+  const intervalSeconds = interval ?? DEFAULT_INTERVAL_SECONDS
+  const peers = [...peersOf(members, 'peers', problems), ...peersOf(members, 'peers6', problems)]
+  if (strict && problems.length > 0) return malformed(problems[0]!)
   const externalIp = members.get('external ip')
   return strip({
     kind: 'announce',
@@ -198,17 +223,19 @@ export function decodeAnnounceReply(bytes: Uint8Array): AnnounceReply | FailureR
   })
 }
 
-export function decodeScrapeReply(bytes: Uint8Array): ScrapeReply | FailureReply | NoReply {
-  const members = dictionaryOf(bytes)
+function scrapeReplyOf(bytes: Uint8Array, strict: boolean): ScrapeReply | FailureReply | NoReply {
+  const members = dictionaryOf(bytes, strict)
   if (!(members instanceof Map)) return members as NoReply
   const failure = failureOf(members)
   if (failure !== null) return failure
   const files = members.get('files')
-  if (!(files instanceof Map)) return { kind: 'malformed', reason: 'no files' }
+  if (!(files instanceof Map)) return malformed('"files" is missing or is not a dictionary')
   const counts = new Map<string, ScrapeCounts>()
   for (const [hash, file] of files as Members) {
-    if (hash.length !== 20 || !(file instanceof Map))
-      return { kind: 'malformed', reason: 'a file without info_hash' }
+    if (hash.length !== 20 || !(file instanceof Map)) {
+      if (strict) return malformed('"files" has an entry that is not a dictionary under a 20-byte info-hash')
+      continue
+    }
     counts.set([...hash].map((c) => c.charCodeAt(0).toString(16).padStart(2, '0')).join(''), {
       complete: count(file, 'complete') ?? 0,
       downloaded: count(file, 'downloaded') ?? 0,
@@ -223,10 +250,10 @@ export function decodeScrapeReply(bytes: Uint8Array): ScrapeReply | FailureReply
   })
 }
 
-function dictionaryOf(bytes: Uint8Array): Members | NoReply {
-  const decoded = decode(bytes, REPLY_LIMITS)
-  if (!decoded.ok) return { kind: 'malformed', reason: `${decoded.reason} at byte ${decoded.at}` }
-  if (!(decoded.value instanceof Map)) return { kind: 'malformed', reason: 'no dictionary' }
+function dictionaryOf(bytes: Uint8Array, strict: boolean): Members | NoReply {
+  const decoded = decode(bytes, { ...REPLY_LIMITS, lenient: !strict })
+  if (!decoded.ok) return malformed(describeError(decoded))
+  if (!(decoded.value instanceof Map)) return malformed('the response is not a bencoded dictionary')
   return decoded.value
 }
 
@@ -243,31 +270,35 @@ function failureOf(members: Members): FailureReply | null {
   })
 }
 
-function peersOf(members: Members): HttpPeer[] | null {
-  const peers = members.get('peers') ?? new Uint8Array(0)
-  const peers6 = members.get('peers6') ?? new Uint8Array(0)
-  const second = peers6 instanceof Uint8Array ? decodePeers(peers6, 6) : null
-  if (second === null) return null
-  if (peers instanceof Uint8Array) {
-    const first = decodePeers(peers, 4)
-    return first === null ? null : [...first, ...second]
+/** The valid peers under `key`. Adds to `problems` what it had to skip or tolerate. */
+function peersOf(members: Members, key: 'peers' | 'peers6', problems: string[]): HttpPeer[] {
+  const value = members.get(key)
+  if (value === undefined) return []
+  if (value instanceof Uint8Array) {
+    const family = key === 'peers' ? 4 : 6
+    const whole = wholePeers(value, family)
+    if (whole.length < value.length) problems.push(`"${key}" ends with a truncated peer`)
+    return decodePeers(whole, family)!
   }
-  if (!Array.isArray(peers)) return null
-  const first: HttpPeer[] = []
-  for (const peer of peers as readonly Bencode[]) {
-    if (!(peer instanceof Map)) return null
-    const address = text(peer, 'ip')
-    const port = count(peer, 'port')
-    if (address === undefined || port === undefined || port > 65535) return null
-    const peerId = peer.get('peer id')
-    first.push(strip({ address, port, peerId: peerId instanceof Uint8Array ? peerId : undefined }))
-  }
-  return [...first, ...second]
+  if (key === 'peers6' || !Array.isArray(value)) problems.push(`"${key}" is not a compact peer list`)
+  if (!Array.isArray(value)) return []
+  const peers = value.map(peerOf).filter((peer) => peer !== null)
+  if (peers.length < value.length) problems.push(`"${key}" has an entry without a valid "ip" and "port"`)
+  return peers
+}
+
+function peerOf(entry: Bencode): HttpPeer | null {
+  if (!(entry instanceof Map)) return null
+  const address = text(entry, 'ip')?.replace(/^\[(.*)\]$/, '$1')
+  const port = count(entry, 'port')
+  if (address === undefined || port === undefined || port > 65535) return null
+  const peerId = entry.get('peer id')
+  return strip({ address, port, peerId: peerId instanceof Uint8Array ? peerId : undefined })
 }
 
 function count(members: Members, key: string): number | undefined {
   const value = members.get(key)
-  return typeof value === 'number' && value >= 0 ? value : undefined
+  return typeof value === 'number' && value >= 0 ? Math.floor(value) : undefined
 }
 
 const utf8 = new TextDecoder()

@@ -55,11 +55,11 @@ test('other ways to write the same', () => {
 
 test('what is no link to one torrent is refused with the reason', () => {
   for (const [link, reason] of [
-    ['http://x', /begins? with/],
-    ['magnet:?dn=x', /no "xt"/],
-    ['magnet:?xt=urn:btih:zz', /no info-hash/],
-    [`magnet:?xt=urn:btmh:1114${V1}`, /no info-hash/],
-    [`magnet:?xt=urn:btih:${V1}&xt=urn:btih:${'0'.repeat(40)}`, /two torrents/],
+    ['http://x', /does not start with/],
+    ['magnet:?dn=x', /"xt" is missing/],
+    ['magnet:?xt=urn:btih:zz', /"xt" is "urn:btih:zz"; expected .* 40 hex/],
+    [`magnet:?xt=urn:btmh:1114${V1}`, /"xt" is "urn:btmh:1114.*; expected .*urn:btmh:1220/],
+    [`magnet:?xt=urn:btih:${V1}&xt=urn:btih:${'0'.repeat(40)}`, /different torrents/],
     [`magnet:?xt=urn:btih:${V1}&dn=${'a'.repeat(70_000)}`, /characters/],
   ] as const) {
     const read = readMagnet(link)

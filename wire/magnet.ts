@@ -2,6 +2,7 @@
 // servers that have the files, and which of them are wanted. Refuses: a link without a hash of a torrent, one
 // with two torrents in it, and more than a limit of anything.
 
+import { quote } from './bencode.ts'
 import { parseIPv6 } from './ip.ts'
 
 export type Magnet = {
@@ -43,6 +44,7 @@ const NOTHING = {
   exactSources: [],
   files: null,
 }
+const XT_FORMATS = 'urn:btih: with 40 hex or 32 base32 characters, or urn:btmh:1220 with 64 hex characters'
 
 /** What is not said is left out. */
 export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & Partial<Magnet>): string {
@@ -73,17 +75,18 @@ export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & P
 /** Never throws, whatever the text is. */
 export function readMagnet(link: string): ReadMagnet {
   const refuse = (reason: string): ReadMagnet => ({ ok: false, reason })
-  if (link.length > LINK_MOST) return refuse(`more than ${LINK_MOST} characters`)
-  if (!/^magnet:\?/i.test(link)) return refuse('no magnet link: those begin with "magnet:?"')
+  if (link.length > LINK_MOST)
+    return refuse(`the link has ${link.length} characters; the limit is ${LINK_MOST}`)
+  if (!/^magnet:\?/i.test(link)) return refuse('the link does not start with "magnet:?"')
   // As web pages have it in their text.
   const query = link.slice('magnet:?'.length).replaceAll('&amp;', '&')
   const topics = valuesOf(new URLSearchParams(query), 'xt')
   const hashes = topics.map(hashOf).filter((hash) => hash !== null)
   const [first, second] = [20, 32].map((length) => hashes.filter((hash) => hash.length === length))
   if (hashes.length === 0)
-    return refuse(topics.length === 0 ? 'no "xt" in it, which names the torrent' : 'no info-hash in its "xt"')
+    return refuse(`"xt" is ${topics.length === 0 ? 'missing' : quote(topics[0]!)}; expected ${XT_FORMATS}`)
   if ([first!, second!].some(([one, ...more]) => more.some((hash) => hash.toHex() !== one!.toHex())))
-    return refuse('two torrents in one link')
+    return refuse('the "xt" parameters name different torrents; use one link for each')
   return {
     ok: true,
     magnet: { infoHashV1: first![0] ?? null, infoHashV2: second![0] ?? null, ...besides(query) },

@@ -110,9 +110,10 @@ test('names are read in the encoding that the file names, and never guessed', ()
   assert.match(name({ name: cyrillic }, { encoding: 'no such one' }), /\ufffd/)
 })
 
-test('private is 1 alone; tiers that are none are passed over, and the single URL stands in for them', () => {
+test('private is any integer but 0; tiers that are none are passed over, and the single URL stands in for them', () => {
   assert.equal(good(torrent({ private: 0 })).private, false)
   assert.equal(good(torrent({ private: 1 })).private, true)
+  assert.equal(good(torrent({ private: 2 })).private, true)
   const tiers = (beside: Record<string, Encodable>) => good(torrent({}, beside)).tiers
   assert.deepEqual(tiers({}), [])
   assert.deepEqual(tiers({ announce: 'http://a/' }), [['http://a/']])
@@ -128,30 +129,37 @@ const v2 = (tree: Encodable, more = {}) =>
   torrent({ length: undefined, pieces: undefined, 'meta version': 2, 'file tree': tree, ...more })
 const leaf = { '': { length: 5, 'pieces root': new Uint8Array(32) } }
 const refusals: readonly (readonly [string, Uint8Array, RegExp])[] = [
-  ['a page of a web site', Buffer.from('<html>'), /^no dictionary here at byte 0/],
-  ['half of a file', torrent().subarray(0, 40), /^string longer than the input at byte 28/],
-  ['no info', encode({ announce: 'x' }), /no dictionary "info"/],
-  ['no name', torrent({ name: undefined }), /no "name"/],
-  ['no pieces', torrent({ pieces: undefined }), /no "pieces"/],
+  [
+    'a page of a web site',
+    Buffer.from('<html>'),
+    /^invalid bencode at byte 0: expected a dictionary, found "<"/,
+  ],
+  ['half of a file', torrent().subarray(0, 40), /at byte 28: .* may be truncated/],
+  ['no info', encode({ announce: 'x' }), /^info is missing/],
+  ['no pieces', torrent({ pieces: undefined }), /^info.pieces is missing/],
   ['no files', torrent({ files: [] }), /no files/],
   [
     'less pieces than the size needs',
     torrent({ length: PIECE + 1 }),
-    /"pieces" has 20 bytes where 2 pieces have 40/,
+    /^info.pieces is a string of 20 bytes; expected a string of 40 bytes/,
   ],
-  ['pieces of nothing', torrent({ 'piece length': 0 }), /"piece length" is 0/],
-  ['less than nothing', torrent({ length: -1 }), /"length" is no amount/],
-  ['more than a number holds', torrent({ length: 2n ** 60n }), /"length" is no amount/],
-  ['version 3', torrent({ 'meta version': 3 }), /version/],
-  ['version 2 without a tree', v2('x'), /no dictionary "file tree"/],
+  ['pieces of nothing', torrent({ 'piece length': 0 }), /^info.piece length is 0/],
+  ['less than nothing', torrent({ length: -1 }), /^info.length is -1; expected/],
+  [
+    'more than a number holds',
+    torrent({ length: 2n ** 60n }),
+    /^info.length is 1152921504606846976; expected/,
+  ],
+  ['version 3', v2({ a: leaf }, { 'meta version': 3 }), /^info.meta version is 3; expected 1 or 2/],
+  ['version 2 without a tree', v2('x'), /^info.file tree is a string/],
   ['version 2 with odd pieces', v2({ a: leaf }, { 'piece length': 20_000 }), /power of two/],
-  ['a file that is a folder, too', v2({ a: { ...leaf, b: leaf } }), /file and folder/],
-  ['a file that has no name', v2(leaf), /no file and no folder/],
+  ['a file that is a folder, too', v2({ a: { ...leaf, b: leaf } }), /\["a"\] is both a file and a directory/],
+  ['a file that has no name', v2(leaf), /entry with an empty name/],
   ['a file without its root', v2({ a: { '': { length: 5 } } }), /pieces root/],
   [
-    'two versions of two contents',
-    v2({ a: leaf, b: leaf }, { length: 5, pieces: pieces(1) }),
-    /two versions differ/,
+    'a fractional length',
+    Buffer.from(Buffer.from(torrent()).toString().replace('i5e', 'i5.5e')),
+    /^info.length is 5.5/,
   ],
 ]
 for (const [name, bytes, reason] of refusals)
@@ -165,4 +173,20 @@ test('folders in folders are read as deep as the limits let them be, and no deep
   const deep = (depth: number): Encodable => (depth === 0 ? leaf : { f: deep(depth - 1) })
   assert.equal(good(v2({ a: deep(90) })).filesCount, 1)
   assert(!readMetainfo(v2({ a: deep(100) }), hash).ok)
+})
+
+test('trailing bytes and duplicate keys leave the info-hash as it is', () => {
+  const raw = Buffer.concat([encode(info()).subarray(0, -1), Buffer.from('4:name1:be')])
+  const { infoHashV1, name } = good(Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('4:infodee\n')]))
+  assert.deepEqual([infoHashV1, name], [hash('sha1', raw), 'a'])
+})
+
+test('URLs are trimmed, and `announce` is used if `announce-list` has no usable URL', () => {
+  const read = (beside: Record<string, Encodable>) => good(torrent({}, beside))
+  const url = 'http://a/announce'
+  for (const announce of [` ${url}`, `\t${url}\r\n`, `${url}\0`, `\ufeff${url}`])
+    assert.deepEqual(read({ announce, 'announce-list': [[' ']] }).tiers, [[url]])
+  assert.deepEqual(read({ announce: url, 'announce-list': [['dht://x']] }).tiers, [[url], ['dht://x']])
+  assert.deepEqual(read({ announce: Buffer.from(`${url}?\xe9`, 'latin1') }).tiers, [[`${url}?%E9`]])
+  assert.deepEqual(read({ 'url-list': [` ${url} `, ' '] }).webSeeds, [url])
 })

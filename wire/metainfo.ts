@@ -1,9 +1,9 @@
 // A .torrent file (BEP 3; BEP 12, 19, 27, 47, 52): what it holds, by which hashes its swarms are known, and
 // where it is to be had. Hashes are made of the file's bytes as they stand. Refuses: what contents.ts does.
 
-import { type Bencode, decodeMembers, type Member } from './bencode.ts'
+import { type Bencode, decodeMembers, describeError, latin1, type Member } from './bencode.ts'
 import { type Contents, contentsOf, type Hash, METAINFO_LIMITS, sizeOf } from './contents.ts'
-import { encodingOf, isDictionary, isList, Refused, utf8Of } from './file-names.ts'
+import { encodingOf, invalid, isDictionary, isList, Refused, utf8Of } from './file-names.ts'
 import { INFO_HASH_BYTES } from './info-hash.ts'
 
 export type Metainfo = Contents & {
@@ -30,12 +30,12 @@ export type ReadMetainfo =
 
 /** URLs that are taken, of all tiers, and of web seeds; the rest is left out. */
 const URLS_MOST = 256
-const URL_MOST_BYTES = 2048
+const URL_MOST_BYTES = 4096
 
 /** Never throws, whatever the bytes are; what it returns has views into them. */
 export function readMetainfo(bytes: Uint8Array, hash: Hash): ReadMetainfo {
   const decoded = decodeMembers(bytes, METAINFO_LIMITS)
-  if (!decoded.ok) return { ok: false, reason: `${decoded.reason} at byte ${decoded.at}` }
+  if (!decoded.ok) return { ok: false, reason: describeError(decoded) }
   try {
     return { ok: true, metainfo: read(decoded.value, hash) }
   } catch (error) {
@@ -56,7 +56,7 @@ export const swarmHashes = ({
 
 function read(members: ReadonlyMap<string, Member>, hash: Hash): Metainfo {
   const info = members.get('info')
-  if (info === undefined || !isDictionary(info.value)) throw new Refused('no dictionary "info" in it')
+  if (info === undefined || !isDictionary(info.value)) throw invalid('info', info?.value, 'a dictionary')
   const [list, single] = [members.get('announce-list')?.value, members.get('announce')?.value]
   const contents = contentsOf(info.value, info.raw, hash, encodingOf(members.get('encoding')?.value))
   return {
@@ -69,8 +69,14 @@ function read(members: ReadonlyMap<string, Member>, hash: Hash): Metainfo {
   }
 }
 
-const urlOf = (url: Bencode): string | undefined =>
-  url instanceof Uint8Array && url.length <= URL_MOST_BYTES ? utf8Of(url) : undefined
+/** Trims whitespace and control characters, and percent-encodes bytes that are not UTF-8. */
+function urlOf(value: Bencode | undefined): string | undefined {
+  if (!(value instanceof Uint8Array) || value.length > URL_MOST_BYTES) return undefined
+  const isVisible = (byte: number): boolean => byte > 0x20
+  const bytes = value.subarray(value.findIndex(isVisible), value.findLastIndex(isVisible) + 1)
+  const escaped = (byte: string): string => `%${byte.charCodeAt(0).toString(16).toUpperCase()}`
+  return (utf8Of(bytes) ?? latin1(bytes).replace(/[\x80-\xff]/g, escaped)).trim() || undefined
+}
 
 function tiersOf(list: Bencode | undefined, single: Bencode | undefined): string[][] {
   let room = URLS_MOST
@@ -83,8 +89,9 @@ function tiersOf(list: Bencode | undefined, single: Bencode | undefined): string
     return taken
   }
   const tiers = (isList(list) ? list : []).map(urls).filter((tier) => tier.length > 0)
-  // BEP 12: where there is a list, the single one counts for nothing.
-  return tiers.length > 0 || single === undefined ? tiers : [urls([single])].filter((tier) => tier.length > 0)
+  // BEP 12: the list replaces `announce`. libtorrent and Transmission require one usable URL in it for that.
+  const fallback = tiers.flat().some((url) => /^(https?|udp):\/\//i.test(url)) ? undefined : urlOf(single)
+  return fallback === undefined || tiers.flat().includes(fallback) ? tiers : [[fallback], ...tiers]
 }
 
 /** One URL, or a list. */

@@ -14,7 +14,7 @@
 //   scrape    0 action 4   4 transaction_id 4   8 (seeders 4, completed 4, leechers 4) each
 //   error     0 action 4   4 transaction_id 4   8 message
 
-import { decodePeers, encodePeers, type Peer } from './compact.ts'
+import { decodePeers, encodePeers, type Peer, wholePeers } from './compact.ts'
 
 export const CONNECT = 0
 export const ANNOUNCE = 1
@@ -292,8 +292,11 @@ export function encodeAnswer(answer: Answer, family: 4 | 6): Uint8Array {
   }
 }
 
-/** An answer as a client sees it that asked over a socket of `family`. */
-export function decodeAnswer(bytes: Uint8Array, family: 4 | 6): Answer | Refusal {
+/**
+ * An answer as a client sees it that asked over a socket of `family`. `lenient` ignores a truncated peer at
+ * the end, as Transmission and aria2 do.
+ */
+export function decodeAnswer(bytes: Uint8Array, family: 4 | 6, lenient = false): Answer | Refusal {
   if (bytes.length < 8) return refused('too short')
   const view = viewOf(bytes)
   const transactionId = view.getUint32(4)
@@ -303,7 +306,8 @@ export function decodeAnswer(bytes: Uint8Array, family: 4 | 6): Answer | Refusal
       return { kind: 'connect', transactionId, connectionId: view.getBigUint64(8) }
     case ANNOUNCE: {
       if (bytes.length < ANNOUNCE_ANSWER_BYTES) return refused('too short')
-      const peers = decodePeers(bytes.subarray(ANNOUNCE_ANSWER_BYTES), family)
+      const list = bytes.subarray(ANNOUNCE_ANSWER_BYTES)
+      const peers = decodePeers(lenient ? wholePeers(list, family) : list, family)
       if (peers === null) return refused('bad length')
       return {
         kind: 'announce',

@@ -5,7 +5,7 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { decodeAnnounceReply, decodeScrapeReply, percentEncode } from '@skep/wire/http-tracker.ts'
+import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/http-tracker.ts'
 import { serving } from '../cluster-life.ts'
 import { type Replica, Replicas } from '../cluster-replicas.ts'
 import type { Host } from '../network.ts'
@@ -188,7 +188,7 @@ class World {
   private async peers({ infoHash }: Content): Promise<number> {
     const path = `/t/${await this.ticketOf(WATCHER)}/scrape?info_hash=${percentEncode(infoHash)}`
     const answer = await fetch(`http://${this.address}:${HTTP_PORT}${path}`)
-    const reply = decodeScrapeReply(new Uint8Array(await answer.arrayBuffer()))
+    const reply = strictScrapeReply(new Uint8Array(await answer.arrayBuffer()))
     if (reply.kind !== 'scrape') throw new Error(`the watcher's scrape: ${JSON.stringify(reply)}`)
     const counts = reply.files.get(Buffer.from(infoHash).toString('hex'))
     return counts === undefined ? 0 : counts.complete + counts.incomplete
@@ -199,7 +199,7 @@ class World {
     const ticket = await this.ticketOf('leaked')
     const ask = async ({ seat }: Replica): Promise<string> => {
       const url = `http://${seat.address}:${HTTP_PORT}/t/${ticket}${announcePath('leaked-leaked-leaked', 'numwant=0')}`
-      const reply = decodeAnnounceReply(new Uint8Array(await (await fetch(url)).arrayBuffer()))
+      const reply = strictAnnounceReply(new Uint8Array(await (await fetch(url)).arrayBuffer()))
       return reply.kind === 'failure' ? reply.reason : ''
     }
     for (const replica of this.replicas.all)

@@ -10,7 +10,7 @@ import { connect } from 'node:net'
 import { cpus, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { announceQuery, decodeAnnounceReply } from '@skep/wire/http-tracker.ts'
+import { announceQuery, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import {
   CONNECTIONS,
   constantServer,
@@ -85,7 +85,7 @@ function messageOf({ infoHash, peerId, port, left }: Said): Buffer {
 const fewer = (peers: number, counted: number): boolean => peers !== Math.min(NUMWANT, counted - 1)
 
 function checkQuery(_head: string, body: Uint8Array, tally: Tally): void {
-  const reply = decodeAnnounceReply(body)
+  const reply = strictAnnounceReply(body)
   if (reply.kind !== 'announce') tally.wrong.push(JSON.stringify(reply))
   else if (fewer(reply.peers.length, (reply.complete ?? 0) + (reply.incomplete ?? 0)))
     tally.wrong.push(`${reply.peers.length} peers by query`)

@@ -8,7 +8,7 @@ import { cpus, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { makeAuthority } from '@skep/cli/authority.ts'
-import { announceQuery, decodeAnnounceReply } from '@skep/wire/http-tracker.ts'
+import { announceQuery, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import {
   CONNECTIONS,
   constantServer,
@@ -69,7 +69,7 @@ function requestsOf(torrents: number, peers: number): string[] {
 }
 
 function checkAnswer(head: string, body: Uint8Array, tally: Tally): void {
-  const reply = decodeAnnounceReply(body)
+  const reply = strictAnnounceReply(body)
   if (!head.startsWith('HTTP/1.1 200 ') || reply.kind !== 'announce') {
     tally.wrong.push(`${head.split('\r\n', 1)[0]}: ${JSON.stringify(reply)}`)
     return

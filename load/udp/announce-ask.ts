@@ -6,7 +6,7 @@ import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import { BlockList } from 'node:net'
-import { announceQuery, decodeAnnounceReply, REPLY_LIMITS } from '@skep/wire/http-tracker.ts'
+import { announceQuery, REPLY_LIMITS, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import {
   type Answer,
   decodeAnswer,
@@ -180,7 +180,7 @@ async function askOnce(url: string, patienceMs: number): Promise<Answered | stri
     const body = new Uint8Array(await response.arrayBuffer())
     if (response.status >= 500) return `HTTP status ${response.status}`
     if (body.length > REPLY_LIMITS.bytes) return { kind: 'refused', reason: 'the answer is too long' }
-    const reply = decodeAnnounceReply(body)
+    const reply = strictAnnounceReply(body)
     if (reply.kind === 'malformed')
       return {
         kind: 'refused',

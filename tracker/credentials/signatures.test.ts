@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
-import { decodeAnnounceReply, percentEncode } from '@skep/wire/http-tracker.ts'
+import { percentEncode, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import { type ClientKey, type Hmac, signedHeaders, signedTarget, signedUrlData } from '@skep/wire/signing.ts'
 import { ANNOUNCE_BYTES, decodeAnswer, encodeRequest } from '@skep/wire/udp-tracker.ts'
 import { get, setUp } from '../http/client.case.ts'
@@ -47,13 +47,13 @@ test('by HTTP and typed calls: a signed request is served once, at any path of t
   const atSeconds = Math.floor(Date.now() / 1000)
   const ids = `info_hash=${percentEncode(HASH)}&peer_id=${percentEncode(PEER)}`
   const byQuery = async (target: string, more = {}): Promise<string> => {
-    const reply = decodeAnnounceReply((await get(port, target, { headers: { ...headers, ...more } })).body)
+    const reply = strictAnnounceReply((await get(port, target, { headers: { ...headers, ...more } })).body)
     return reply.kind === 'failure' ? reply.reason : ''
   }
   const target = `/announce?${ids}&port=7001&left=1`
   const signed = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(1) })
   assert.equal(await byQuery(target), REFUSALS[MISSING])
-  const refused = decodeAnnounceReply((await get(port, target, { headers })).body)
+  const refused = strictAnnounceReply((await get(port, target, { headers })).body)
   assert(refused.kind === 'failure' && refused.intervalSeconds === 300, 'clients come back soon')
   assert.equal(await byQuery(signed.replace('port=7001', 'port=7002')), REFUSALS[BAD_SIGNATURE])
   assert.equal(await byQuery(signed), '')

@@ -7,7 +7,7 @@ import type { TestContext } from 'node:test'
 import { MessageChannel } from 'node:worker_threads'
 import { ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
-import { decodeAnnounceReply, decodeScrapeReply, percentEncode } from '@skep/wire/http-tracker.ts'
+import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/http-tracker.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { decodeAnswer, encodeRequest, type Request } from '@skep/wire/udp-tracker.ts'
 import { WebSocket } from 'ws'
@@ -57,12 +57,12 @@ const byHttp =
         const { n, infoHash, event } = asker
         const ids = `info_hash=${percentEncode(infoHash)}&peer_id=${percentEncode(peerId(n))}`
         const query = `${ids}&port=${7000 + n}&left=1${event === undefined ? '' : `&event=${event}`}`
-        const reply = decodeAnnounceReply((await ask('announce', asker, query)).body)
+        const reply = strictAnnounceReply((await ask('announce', asker, query)).body)
         return reply.kind === 'announce' ? '' : reply.kind === 'failure' ? reply.reason : reply.kind
       },
       async scrape(asker) {
         const { body } = await ask('scrape', asker, `info_hash=${percentEncode(asker.infoHash)}`)
-        const reply = decodeScrapeReply(body)
+        const reply = strictScrapeReply(body)
         return reply.kind === 'scrape' ? '' : reply.kind === 'failure' ? reply.reason : reply.kind
       },
     }

@@ -9,11 +9,11 @@ import { after, type TestContext } from 'node:test'
 import {
   type AnnounceReply,
   announceQuery,
-  decodeAnnounceReply,
-  decodeScrapeReply,
   type FailureReply,
   type ScrapeReply,
   scrapeQuery,
+  strictAnnounceReply,
+  strictScrapeReply,
 } from '@skep/wire/http-tracker.ts'
 import { APPLIED } from '../threads/outcome.ts'
 import { LocalReplica, type LocalReplicaOptions } from './local.case.ts'
@@ -117,7 +117,7 @@ export async function announce(
 ): Promise<AnnounceReply> {
   const { status, body } = await get(port, `/announce?${query(n, wish)}`, options)
   assert.equal(status, 200)
-  const reply = decodeAnnounceReply(body)
+  const reply = strictAnnounceReply(body)
   assert(reply.kind === 'announce', JSON.stringify(reply))
   return reply
 }
@@ -130,13 +130,13 @@ export async function failure(
 ): Promise<FailureReply> {
   const answer = await get(port, path, options)
   assert.equal(answer.status, status)
-  const reply = decodeAnnounceReply(answer.body)
+  const reply = strictAnnounceReply(answer.body)
   assert(reply.kind === 'failure', JSON.stringify(reply))
   return reply
 }
 
 export async function scrape(port: number, ...hashes: Uint8Array[]): Promise<ScrapeReply> {
-  const reply = decodeScrapeReply((await get(port, `/scrape?${scrapeQuery(hashes)}`)).body)
+  const reply = strictScrapeReply((await get(port, `/scrape?${scrapeQuery(hashes)}`)).body)
   assert(reply.kind === 'scrape', JSON.stringify(reply))
   return reply
 }

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeAnnounceReply, externalIpText } from '@skep/wire/http-tracker.ts'
+import { externalIpText, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import { announce, get, hash, query, scrape, setUp } from './client.case.ts'
 
 const { port, front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.0.0.0/8'] })
@@ -33,7 +33,7 @@ for (const [way, headers] of Object.entries(WAYS)) {
       for (const claim of ['', '&ip=9.9.9.9', '&ipv4=9.9.9.9', '&ipv6=2606:4700::9']) {
         const options = { headers: { ...headers, ...forwarded } as Record<string, string> }
         const { status, body } = await get(port, `/announce?${query(1, { infoHash })}${claim}`, options)
-        const reply = decodeAnnounceReply(body)
+        const reply = strictAnnounceReply(body)
         assert.equal(status, 200)
         assert(reply.kind === 'failure', JSON.stringify(reply))
         assert.match(reply.reason, /proxy .*X-Forwarded-For/)
@@ -66,7 +66,7 @@ for (const [way, headers] of Object.entries(WAYS)) {
       const reply = await announce({ port }, 1, wish, options)
       assert.equal(externalIpText(reply.externalIp!), peer)
       const claimed = await get(port, `/announce?${query(1, wish)}&ip=9.9.9.9&ipv6=2606:4700::9`, options)
-      const second = decodeAnnounceReply(claimed.body)
+      const second = strictAnnounceReply(claimed.body)
       assert(second.kind === 'announce')
       assert.equal(externalIpText(second.externalIp!), peer)
     })

@@ -7,11 +7,11 @@ import { test } from 'node:test'
 import { Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
 import {
-  decodeAnnounceReply,
-  decodeScrapeReply,
   externalIpText,
   percentEncode,
   scrapeQuery,
+  strictAnnounceReply,
+  strictScrapeReply,
 } from '@skep/wire/http-tracker.ts'
 import { parseNetwork } from '@skep/wire/network.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
@@ -60,7 +60,7 @@ const byQuery: Way = {
     if (numwant !== undefined) query.push(`numwant=${numwant}`)
     if (key !== undefined) query.push(`key=${key.toString(16)}`)
     const { status, body } = await get(port, `/announce?${query.join('&')}`, { headers })
-    const reply = decodeAnnounceReply(body)
+    const reply = strictAnnounceReply(body)
     if (reply.kind === 'failure') return { reason: reply.reason, code: status === 503 ? 'soon' : 'lasting' }
     assert(reply.kind === 'announce')
     const { complete, incomplete, downloaded, externalIp, intervalSeconds, minIntervalSeconds } = reply
@@ -70,7 +70,7 @@ const byQuery: Way = {
   },
   async scrape(port, hashes) {
     const { status, body } = await get(port, `/scrape?${scrapeQuery(hashes)}`)
-    const reply = decodeScrapeReply(body)
+    const reply = strictScrapeReply(body)
     if (reply.kind === 'failure') return { reason: reply.reason, code: status === 503 ? 'soon' : 'lasting' }
     assert(reply.kind === 'scrape')
     return hashes.map((each) => {

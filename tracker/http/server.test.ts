@@ -6,10 +6,10 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import {
   type AnnounceReply,
-  decodeAnnounceReply,
   externalIpText,
   type FailureReply,
   scrapeQuery,
+  strictAnnounceReply,
 } from '@skep/wire/http-tracker.ts'
 import { DENY } from '../swarm/access.ts'
 import { accessEntry } from '../swarm/entry.ts'
@@ -163,7 +163,7 @@ test('the address behind a trusted proxy is the peer; others are not believed', 
   const direct = await announce(shared, 1, { infoHash: hash(15) }, via('198.18.0.1'))
   assert.equal(externalIpText(direct.externalIp!), '127.0.0.1')
   const claimed = await get(shared.port, `/announce?${query(2)}&ip=8.8.8.8`)
-  assert.equal(externalIpText((decodeAnnounceReply(claimed.body) as AnnounceReply).externalIp!), '127.0.0.1')
+  assert.equal(externalIpText((strictAnnounceReply(claimed.body) as AnnounceReply).externalIp!), '127.0.0.1')
   const client = await announce(setup, 1, {}, via('1.1.1.1, 8.8.4.4, 127.0.0.9'))
   assert.equal(externalIpText(client.externalIp!), '8.8.4.4')
   assert.deepEqual((await announce(setup, 2, {}, via('8.8.4.5'))).peers, [{ address: '8.8.4.4', port: 7001 }])
@@ -192,7 +192,7 @@ test('what may be over soon is a 503 that says when to come back, a full disk to
   replica.outcome = UNKNOWN
   const unknown = await get(port, `/announce?${query(1)}`)
   assert.deepEqual([unknown.status, unknown.headers['retry-after']], [503, '5'])
-  const { retryIn, intervalSeconds } = decodeAnnounceReply(unknown.body) as FailureReply
+  const { retryIn, intervalSeconds } = strictAnnounceReply(unknown.body) as FailureReply
   assert.deepEqual([retryIn, intervalSeconds], [1, 60])
   replica.outcome = APPLIED
   replica.control.setDiskFull(true)

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { type ClientHttp2Session, connect as connectHttp2, constants } from 'node:http2'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { test } from 'node:test'
-import { decodeAnnounceReply } from '@skep/wire/http-tracker.ts'
+import { strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import { monotonicMs } from '../threads/state.ts'
 import { get, hash, query, setUp, until } from './client.case.ts'
 import type { Session } from './session.ts'
@@ -26,7 +26,7 @@ test('announces and pages by HTTP/2, one after another and many at once', async 
   assert.equal(join.status, 200)
   const all = await Promise.all(Array.from({ length: 90 }, () => ask(session, `/announce?${query(2)}`)))
   for (const { body } of all) {
-    const reply = decodeAnnounceReply(body)
+    const reply = strictAnnounceReply(body)
     assert(reply.kind === 'announce')
     assert.deepEqual(
       reply.peers.map((peer) => peer.port),

@@ -10,7 +10,7 @@ import { type TestContext, test } from 'node:test'
 import { type ConnectionOptions, createSecureContext, type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { makeAuthority } from '@skep/cli/authority.ts'
 import type { Certificate } from '@skep/cli/certificates.ts'
-import { decodeAnnounceReply, externalIpText } from '@skep/wire/http-tracker.ts'
+import { externalIpText, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import { WebSocket } from 'ws'
 import { announce, get, line, query, raw, setUp, statuses, until } from './client.case.ts'
 import type { HttpOptions, TlsOptions } from './server.ts'
@@ -60,7 +60,7 @@ const opened = async (port: number, options: ConnectionOptions = {}): Promise<TL
 test('plain HTTP and TLS are spoken on one port, and peers of both find each other', async (t) => {
   const { port, front } = await secured(t)
   await announce({ port }, 1)
-  const reply = decodeAnnounceReply((await ask(port, `/announce?${query(2)}`)).body)
+  const reply = strictAnnounceReply((await ask(port, `/announce?${query(2)}`)).body)
   assert(reply.kind === 'announce')
   assert.deepEqual(reply.peers, [{ address: '127.0.0.1', port: 7001 }])
   const { announce: urls } = JSON.parse((await ask(port, '/stats')).body.toString())
@@ -84,7 +84,7 @@ test('HTTP/2, WebSockets and typed calls go over TLS as they do without', async 
   t.after(() => session.destroy())
   const stream = session.request({ ':path': `/announce?${query(1)}` })
   const [chunk] = (await once(stream, 'data')) as [Buffer]
-  assert.equal(decodeAnnounceReply(chunk).kind, 'announce')
+  assert.equal(strictAnnounceReply(chunk).kind, 'announce')
   assert.equal(session.alpnProtocol, 'h2')
   const socket = new WebSocket(`wss://127.0.0.1:${port}/announce`, { ca })
   await once(socket, 'error')
@@ -144,7 +144,7 @@ test('a trusted proxy of TCP says whose connection it is, before TLS and before 
   const ipOf = async (socket: Socket, n: number): Promise<string> => {
     socket.write(asked(n))
     const answer = Buffer.concat(await Array.fromAsync(socket as AsyncIterable<Buffer>))
-    const reply = decodeAnnounceReply(answer.subarray(answer.indexOf('\r\n\r\n') + 4))
+    const reply = strictAnnounceReply(answer.subarray(answer.indexOf('\r\n\r\n') + 4))
     assert(reply.kind === 'announce', JSON.stringify(reply))
     return String(externalIpText(reply.externalIp!))
   }

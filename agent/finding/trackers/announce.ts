@@ -20,6 +20,7 @@ import { type Fetched, fetchWithin } from '../fetch.ts'
 import { mayTellOf, placeOf, type Reach } from '../reach.ts'
 import type { TrackerRecords } from '../records.ts'
 import type { Hosts } from './hosts.ts'
+import type { PeerNames } from './peer-names.ts'
 import type { Signer } from './signer.ts'
 import type { Event, Facts, Reply } from './tiers.ts'
 import type { UdpTrackers } from './udp.ts'
@@ -38,6 +39,7 @@ export type Ways = {
   readonly udp: UdpTrackers
   readonly hosts: Hosts
   readonly records: TrackerRecords
+  readonly peerNames: PeerNames
   readonly agents: Readonly<Record<string, Agent>>
   readonly userAgent: string
   readonly key: number
@@ -68,8 +70,9 @@ export const isUdp = (url: string): boolean => /^udp:/i.test(url)
 /** Why a URL is none that can be announced to; null: it is. */
 export function refusalOf(url: string): string | null {
   if (/^wss?:/i.test(url)) return 'a tracker for browsers (WebTorrent): this agent has no WebRTC'
-  if (!/^(udp|https?):\/\//i.test(url)) return 'no URL of udp://, http:// or https://'
-  return placeOf(url) === null ? 'a URL without a host and port' : null
+  if (!/^(udp|https?):\/\//i.test(url))
+    return 'the tracker URL does not start with udp://, http:// or https://'
+  return placeOf(url) === null ? 'the tracker URL has no valid host and port' : null
 }
 
 /**
@@ -219,13 +222,21 @@ async function announceHttp(ways: Ways, what: What, lane: Lane): Promise<Reply> 
   })
   if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }
   const from = endpointOf({ address: fetched.address, port: lane.port })
-  return httpReply(fetched, { ...what, from, onTrackerId: (said) => trackerIds.set(lanesId, said) })
+  return httpReply(fetched, {
+    ...what,
+    from,
+    onTrackerId: (said) => trackerIds.set(lanesId, said),
+    resolveNames: (peers) =>
+      event === 'stopped' ? 0 : ways.peerNames.resolve(peers, fetched.address, signal, what.onPeers),
+  })
 }
 
 type Listening = Pick<Announce, 'event' | 'onPeers' | 'onExternalAddress'> & {
   /** As `Reply.from`. */
   readonly from: string
   onTrackerId(id: string): void
+  /** Starts to resolve the peers that have a host name, and returns their number. */
+  resolveNames(peers: readonly Peer[]): number
 }
 
 const endpointOf = ({ address, port }: Peer): string =>
@@ -245,7 +256,7 @@ export function httpReply(
   if (status !== 200)
     return { kind: 'refused', reason: `HTTP status ${status}`, retrySeconds: retryAfterSeconds }
   if (reply.kind === 'malformed')
-    return { kind: 'refused', reason: `no answer of a tracker: ${reply.reason}`, retrySeconds: null }
+    return { kind: 'refused', reason: `invalid tracker response: ${reply.reason}`, retrySeconds: null }
   if (reply.trackerId !== undefined) what.onTrackerId(reply.trackerId)
   const external = reply.externalIp === undefined ? null : externalIpText(reply.externalIp)
   if (external !== null) what.onExternalAddress(external)
@@ -253,7 +264,7 @@ export function httpReply(
     ...{ kind: 'answered', intervalSeconds: reply.intervalSeconds, warning: plain(reply.warning ?? '') },
     ...{ minIntervalSeconds: reply.minIntervalSeconds ?? null },
     ...{ seeders: reply.complete ?? 0, leechers: reply.incomplete ?? 0 },
-    peersCount: tell(what, reply.peers, address),
+    peersCount: tell(what, reply.peers, address) + what.resolveNames(reply.peers),
     from: what.from,
   }
 }

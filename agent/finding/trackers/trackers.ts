@@ -13,6 +13,7 @@ import { announce, isUdp, refusalOf, type Ways } from './announce.ts'
 import { type Departure, Departures } from './departures.ts'
 import { Hosts } from './hosts.ts'
 import { Pace } from './pace.ts'
+import { PeerNames } from './peer-names.ts'
 import { Scrapes } from './scrapes.ts'
 import type { Signer } from './signer.ts'
 import { type Ask, type Event, type Facts, type Reply, Tiers, type Tracker } from './tiers.ts'
@@ -122,7 +123,7 @@ export function openTrackers(options: TrackersOptions): Trackers {
   const external = new Set<string>()
   const shared: Shared = {
     ...{
-      ways: { signer: null, ...options, udp, agents, hosts, records },
+      ways: { signer: null, ...options, udp, agents, hosts, records, peerNames: new PeerNames() },
       port: options.port,
       pace: new Pace(clock),
     },

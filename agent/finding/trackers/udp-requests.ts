@@ -111,7 +111,7 @@ export class UdpRequests {
 
   /** A datagram came; most that are no answer to anything end here. */
   heard(nowMs: number, from: Endpoint, bytes: Uint8Array): void {
-    const answer = decodeAnswer(bytes, from.address.includes(':') ? 6 : 4)
+    const answer = decodeAnswer(bytes, from.address.includes(':') ? 6 : 4, true)
     if (answer.kind === 'refused') return
     const asked = this.transactions.get(answer.transactionId)
     if (asked === undefined) return
