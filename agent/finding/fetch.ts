@@ -7,12 +7,14 @@ import { once } from 'node:events'
 import { type Agent, type ClientRequest, type IncomingMessage, request as requestHttp } from 'node:http'
 import { request as requestHttps } from 'node:https'
 import { promisify } from 'node:util'
-import { gunzip } from 'node:zlib'
+import { unzip } from 'node:zlib'
+import { decode } from '@skep/wire/bencode.ts'
+import { REPLY_LIMITS } from '@skep/wire/http-tracker.ts'
 import { type Place, placeOf, type Reach } from './reach.ts'
 
 /** An address that says nothing for so long has the next one beside it. */
 const SILENT_MS = 1500
-const REDIRECTS_MOST = 3
+const REDIRECTS_MOST = 5
 const REDIRECTS = new Set([301, 302, 303, 307, 308])
 
 export type FetchLimits = {
@@ -159,6 +161,9 @@ async function ask(url: URL, place: Place, address: string, limits: Asking): Pro
       ...(url.username === '' ? {} : { auth: decodeURIComponent(`${url.username}:${url.password}`) }),
       ...(secure && named ? { servername: place.host } : {}),
       ...(limits.agents === undefined ? {} : { agent: limits.agents[url.protocol] }),
+      // Other clients accept sloppy headers, such as lines that end without CR. Nothing is forwarded from
+      // here, so request smuggling, which the strict parser prevents, does not apply.
+      insecureHTTPParser: true,
       headers: { host: url.host, 'accept-encoding': 'gzip', ...limits.headers },
     })
   for (;;) {
@@ -179,15 +184,21 @@ async function ask(url: URL, place: Place, address: string, limits: Asking): Pro
 async function bodyOf(answer: IncomingMessage, bytesMost: number): Promise<Uint8Array> {
   const chunks: Buffer[] = []
   let length = 0
-  for await (const chunk of answer as AsyncIterable<Buffer>) {
-    length += chunk.length
-    if (length > bytesMost) throw new Failed(`an answer of more than ${bytesMost} bytes`)
-    chunks.push(chunk)
+  try {
+    for await (const chunk of answer as AsyncIterable<Buffer>) {
+      length += chunk.length
+      if (length > bytesMost) throw new Failed(`the response is larger than the limit of ${bytesMost} bytes`)
+      chunks.push(chunk)
+    }
+  } catch (error) {
+    // Some trackers overstate Content-Length. Bencode shows by itself whether it is complete.
+    const isClosed = (error as NodeJS.ErrnoException).code === 'ECONNRESET'
+    if (!isClosed || !decode(Buffer.concat(chunks), REPLY_LIMITS).ok) throw error
   }
   const body = Buffer.concat(chunks)
-  if (!/^(x-)?gzip$/i.test(answer.headers['content-encoding'] ?? '')) return body
-  return promisify(gunzip)(body, { maxOutputLength: bytesMost }).catch(() => {
-    throw new Failed(`an answer that is no gzip, or of more than ${bytesMost} bytes`)
+  if (!/^((x-)?gzip|deflate)$/i.test(answer.headers['content-encoding'] ?? '')) return body
+  return promisify(unzip)(body, { maxOutputLength: bytesMost }).catch(() => {
+    throw new Failed(`the compressed response is invalid, or expands past the limit of ${bytesMost} bytes`)
   })
 }
 

@@ -5,7 +5,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { type TestContext, test } from 'node:test'
-import { gzipSync } from 'node:zlib'
+import { deflateSync } from 'node:zlib'
 import { encode, latin1 } from '@skep/wire/bencode.ts'
 import type { Peer } from '@skep/wire/compact.ts'
 import { decodeRequest, encodeAnswer } from '@skep/wire/udp-tracker.ts'
@@ -42,10 +42,10 @@ const OK = 'HTTP/1.1 200 OK\r\n'
 for (const [name, response] of Object.entries({
   'a host name as ip': `${OK}\r\n${body('localhost')}`,
   'header lines that end with LF only': `HTTP/1.0 200 OK\nContent-Type: text/plain\n\n${BODY}`,
-  'a space in a header name': `${OK}Content Type: text/plain\r\n\r\n${BODY}`,
+  'a Content-Length that is too large': `${OK}Content-Length: 999\r\n\r\n${BODY}`,
   'a newline beyond Content-Length': `${OK}Content-Length: ${BODY.length}\r\n\r\n${BODY}\n`,
   'junk beyond Content-Length': `${OK}Content-Length: ${BODY.length}\r\n\r\n${BODY}<html>`,
-  'gzip encoding': `${OK}Content-Encoding: gzip\r\n\r\n${latin1(gzipSync(BODY))}`,
+  'deflate encoding': `${OK}Content-Encoding: deflate\r\n\r\n${latin1(deflateSync(BODY))}`,
 }))
   test(`an HTTP response with ${name} yields its peer`, async (t) => {
     const server = createServer((socket) => {
