@@ -39,7 +39,7 @@ test('what one agent publishes another gets, file by file as it was wished for, 
   await writeFile(join(here, 'files/album/two.txt'), data[1]!)
   const path = join(here, 'files/album')
   // A hybrid: padding lies between its files, and has no number.
-  const { infoHash: torrent } = await seeder.link.ask({ command: 'publish', path })
+  const { infoHash: torrent } = await seeder.link.ask({ command: 'publish', path, version: 'hybrid' })
   const exported = await seeder.link.ask({ command: 'export', torrent })
 
   const leecher = await agent(there)

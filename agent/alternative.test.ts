@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isScheduled } from './alternative.ts'
+import { isScheduled, limitsNow } from './alternative.ts'
 
 const [SUNDAY, FRIDAY, SATURDAY] = [0, 5, 6]
 const at = (hour: number, minute = 0): number => hour * 60 + minute
@@ -27,4 +27,20 @@ test('from a minute to the same minute is a whole day', () => {
   const sunday = { fromMinute: at(8), toMinute: at(8), days: [SUNDAY] }
   assert.ok(isScheduled(sunday, SUNDAY, at(8)) && isScheduled(sunday, 1, at(7, 59)))
   assert.ok(!isScheduled(sunday, SUNDAY, at(7, 59)) && !isScheduled(sunday, 1, at(8)))
+})
+
+test('the lower of the normal and the alternative limit applies, by switch and by schedule', () => {
+  const always = { fromMinute: 0, toMinute: 0, days: [0, 1, 2, 3, 4, 5, 6] }
+  for (const [normal, other, expected] of [
+    [100, null, 100],
+    [100, 500, 100],
+    [100, 50, 50],
+    [null, 50, 50],
+    [null, null, null],
+  ] as const)
+    for (const schedule of [null, always]) {
+      const alternative = { down: other, up: other, on: schedule === null, schedule }
+      const active = limitsNow({ down: normal, up: normal, alternative, slowSeeding: null }, new Date())
+      assert.deepEqual(active, { down: expected, up: expected, alternative: true })
+    }
 })

@@ -25,10 +25,15 @@ export type InForce = {
   readonly alternative: boolean
 }
 
+/** Returns the lower of two rate limits; null means unlimited. */
+const lowerLimit = (a: number | null, b: number | null): number | null =>
+  a === null || b === null ? (a ?? b) : Math.min(a, b)
+
+/** Returns the active rate limits. The alternative limits can only lower the normal ones. */
 export function limitsNow({ down, up, alternative }: Settings, now: Date): InForce {
   const { schedule, on } = alternative
   const minute = now.getHours() * 60 + now.getMinutes()
   if (on || (schedule !== null && isScheduled(schedule, now.getDay(), minute)))
-    return { down: alternative.down, up: alternative.up, alternative: true }
+    return { down: lowerLimit(down, alternative.down), up: lowerLimit(up, alternative.up), alternative: true }
   return { down, up, alternative: false }
 }

@@ -2,10 +2,8 @@
 // use, before anything else is looked at.
 
 import { existsSync } from 'node:fs'
-import { publicUrl } from '@skep/wire/announce-url.ts'
-import { type Contents, sizeOf } from '@skep/wire/contents.ts'
+import { publicUrl, shareableUrl, ticketOf, withTickets } from '@skep/wire/announce-url.ts'
 import type { AgentRow, Command, Details, DetailsPart, Results, TorrentRow } from '@skep/wire/control.ts'
-import { magnetLink } from '@skep/wire/magnet.ts'
 import type { Controlled, MediaFile, OwnCommand } from './control/agent.ts'
 import { Refusal } from './control/refusal.ts'
 import type { Reach } from './finding/reach.ts'
@@ -16,7 +14,8 @@ import type { Room } from './room.ts'
 import { servicesOf, tellPublication } from './services.ts'
 import { AS_IT_IS, type Session } from './session.ts'
 import type { Shared } from './shared.ts'
-import { findSource, readTorrent, withTiers } from './sources.ts'
+import { share } from './sharing.ts'
+import { findSource, readTorrent } from './sources.ts'
 import { candidateOf } from './wishes.ts'
 
 type Given = Exclude<Command, { command: OwnCommand }>
@@ -52,7 +51,7 @@ export class Commanded implements Controlled {
 
   constructor(options: CommandedOptions) {
     this.o = options
-    this.trackers = options.shared.extraTrackers.map(publicUrl)
+    this.trackers = options.shared.extraTrackers.map(maskedUrl)
   }
 
   agentRow(): AgentRow {
@@ -157,39 +156,63 @@ export class Commanded implements Controlled {
     })
   }
 
-  async publish(
+  /**
+   * Publishes an entry of --publish-dir as v1; resolves to its magnet link. If its files still have
+   * `hybridHash`, the info-hash that an earlier version gave them, it stays a hybrid and links keep working.
+   */
+  async publishFromDir(origin: Origin, hybridHash: string | undefined): Promise<string> {
+    const { path } = origin
+    const { shared, signal } = this.o
+    const hybrid =
+      hybridHash === undefined
+        ? null
+        : await makeTorrent({ path, version: 'hybrid', hashing: shared.peers.hashing, signal })
+    const version = hybrid?.ok && hybrid.metainfo.infoHashV1!.toHex() === hybridHash ? 'hybrid' : 'v1'
+    return (await this.publish({ path, version, private: false, tickets: false }, () => {}, origin)).magnet
+  }
+
+  private async publish(
     command: Omit<Of<'publish'>, 'command' | 'id'>,
     progress: (share: number) => void,
     origin: Origin | null = null,
   ): Promise<Results['publish']> {
     const { session, places, shared, version, signal } = this.o
-    const { name, comment, pieceLengthBytes, trackers = [] } = command
+    const { name, comment, pieceLengthBytes } = command
+    // The web UI sends the agent's own trackers back as `AgentRow` shows them.
+    const trackers = (command.trackers ?? []).map((url) =>
+      url.endsWith(MASK) ? (shared.extraTrackers[this.trackers.indexOf(url)] ?? url) : url,
+    )
     const named = trackers.length > 0 ? trackers : shared.extraTrackers
-    const urls = command.tickets ? named : named.map(publicUrl)
     const path = await places.inside(command.path)
     if (!existsSync(path)) throw new Refusal('unknown', `${command.path}: there is no such file or folder`)
     const made = await makeTorrent({
       ...{ path, version: command.version, private: command.private },
       ...{ name, comment, pieceLengthBytes, progress, signal, hashing: shared.peers.hashing },
-      ...{ tiers: urls.map((url) => [url]), createdBy: `Skep ${version}` },
+      createdBy: `Skep ${version}`,
       createdAt: Math.floor(shared.now() / 1000),
     })
     if (!made.ok) throw new Refusal('impossible', made.reason)
-    const found = readTorrent(made.bytes)
-    const { infoHash } = await session.add(found, {
+    const original = {
+      bytes: made.bytes,
+      contents: made.metainfo,
+      tiers: named.map((url) => [url]),
+      isOwn: true,
+    }
+    const { bytes, ...sharing } = share(original, command.tickets)
+    // Announces restore the tickets from the current options (`withTickets`), so a renewed one takes effect.
+    const tiers = named.map((url) => [ticketOf(url) === null ? url : publicUrl(url)])
+    const found = { ...readTorrent(bytes), tiers }
+    const { infoHash, known } = await session.add(found, {
       ...{ ...AS_IT_IS, folder: made.folder, whole: true, names: Object.fromEntries(made.names), trackers },
       origin,
     })
+    // The result names the stored file, and an earlier one may contain passkeys.
+    if (known) await shared.keeping.saveTorrent(infoHash, bytes)
     // Who is told of it finds it seeded.
     await session.find([infoHash])[0]!.settle()
     const beside = trackers.length > 0 ? [] : this.o.services
     tellPublication(shared, servicesOf(beside, named), made.metainfo)
-    return {
-      infoHash,
-      magnet: linkTo(made.metainfo, found.tiers),
-      torrent: shared.keeping.torrentPath(infoHash),
-      ticketsLeftOut: urls.filter((url, i) => url !== named[i]).length,
-    }
+    return { ...sharing, infoHash, torrent: shared.keeping.torrentPath(infoHash) }
   }
 
   private async limit({ torrents, peer, down, up }: Of<'limit'>): Promise<Result> {
@@ -206,19 +229,20 @@ export class Commanded implements Controlled {
   private async export({ torrent, tickets }: Of<'export'>): Promise<Result> {
     const [entry] = this.o.session.find([torrent])
     const { contents, bytes } = await entry!.torrentFile()
-    const { name, tiers } = entry!.kept
-    const open = tickets ? tiers : tiers.map((urls) => urls.map(publicUrl))
-    const ticketsLeftOut = open.flat().filter((url, i) => url !== tiers.flat()[i]).length
-    const handedOn = ticketsLeftOut === 0 ? bytes : withTiers(bytes, open)
-    return {
-      ...{ name, ticketsLeftOut, magnet: linkTo(contents, open) },
-      torrent: Buffer.from(handedOn).toString('base64'),
-    }
+    const { name, tiers, trackers, whole } = entry!.kept
+    const personal = whole ? withTickets(tiers, [...trackers, ...this.o.shared.extraTrackers]) : tiers
+    const { bytes: file, ...sharing } = share(
+      { bytes, contents, tiers: personal, isOwn: whole && !contents.private },
+      tickets,
+    )
+    return { ...sharing, name, torrent: file.toBase64() }
   }
 }
 
-function linkTo(contents: Contents, tiers: readonly (readonly string[])[]): string {
-  const { infoHashV1, infoHashV2, name } = contents
-  const { sizeBytes } = sizeOf(contents)
-  return magnetLink({ infoHashV1, infoHashV2, name, sizeBytes, trackers: tiers.flat() })
+const MASK = '/…'
+
+/** Returns an announce URL for display: only its scheme and host if the rest can contain a passkey. */
+function maskedUrl(url: string): string {
+  const { protocol = '', host = '' } = URL.parse(url) ?? {}
+  return shareableUrl(url) ?? `${protocol}//${host}${MASK}`
 }

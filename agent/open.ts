@@ -20,9 +20,6 @@ import { AS_IT_IS, Session } from './session.ts'
 import type { Found } from './sources.ts'
 import { watchFolder } from './watch-dir.ts'
 
-/** As `skep agent publish` makes it without more words. */
-const USUAL_TORRENT = { version: 'hybrid', private: false, tickets: false } as const
-
 /** What was not given may be decided by the machine. */
 export type Opening = {
   readonly config: AgentConfig
@@ -100,8 +97,7 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
       publishing = publishFolder({
         ...{ folder, log: options.log, signal: stopping.signal },
         torrents: () => Array.from(session.entries.values(), ({ kept }) => kept),
-        publish: async (origin) =>
-          (await commands.publish({ ...USUAL_TORRENT, path: origin.path }, () => {}, origin)).magnet,
+        publish: (origin, hybridHash) => commands.publishFromDir(origin, hybridHash),
         remove: (infoHash) => session.remove(session.find([infoHash]), false),
       })
     const control = await openControl(opening, {

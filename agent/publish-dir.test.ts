@@ -1,8 +1,9 @@
 // What is put into the folder of --publish-dir is published: when it is whole, once, and as it is now.
 
 import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
 import { EventEmitter, once } from 'node:events'
-import { appendFile, mkdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { appendFile, mkdir, readFile, rm, stat, symlink, utimes, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
@@ -21,7 +22,7 @@ async function watched(t: TestContext) {
       const name = basename(origin.path)
       said.push(`+${name}`)
       if (name === 'unfit') throw new Error('it is empty')
-      torrents.set(name, { infoHash: name, name, folder: home, names: {}, origin })
+      torrents.set(name, { infoHash: name, infoHashV2: null, name, folder: home, names: {}, origin })
       return 'magnet:'
     },
     remove: async (name) => void (torrents.delete(name) && said.push(`-${name}`)),
@@ -51,7 +52,7 @@ test('what grows is waited for; what changes or goes loses its torrent; what was
 
 test('hidden names, links and downloads are not published', async (t) => {
   const { home, torrents, look } = await watched(t)
-  const download = { infoHash: '', name: 'film', names: {}, origin: null }
+  const download = { infoHash: '', infoHashV2: null, name: 'film', names: {}, origin: null }
   torrents.set('a', { ...download, folder: home, names: { 0: 'film (2)' } })
   torrents.set('b', { ...download, folder: join(home, 'films') })
   await mkdir(join(home, 'films'))
@@ -80,6 +81,38 @@ test('an agent seeds what lies there, and never writes the old bytes over new on
   const { problem } = await until(link, (row) => row.problem !== null || seeding(row))
   assert.match(problem ?? '', /its files have changed/)
   assert.equal(await readFile(path, 'utf8'), 'the other version')
+})
+
+test('hybrid torrents of an earlier version keep their info-hash until their content changes', async (t) => {
+  const home = await folder(t)
+  const publishDir = join(home, 'public')
+  const names = ['same', 'touched', 'edited']
+  await mkdir(publishDir)
+  const old = await agent(home, { shareDirs: [publishDir] })
+  const hashes: string[] = []
+  for (const name of names) {
+    await writeFile(join(publishDir, name), name)
+    const path = join(publishDir, name)
+    hashes.push((await old.link.ask({ command: 'publish', path, version: 'hybrid' })).infoHash)
+  }
+  await old.stop()
+  // Gives each record the `origin` that --publish-dir wrote in the earlier version.
+  for (const [i, name] of names.entries()) {
+    const [path, record] = [join(publishDir, name), join(home, `data/torrents/${hashes[i]}.json`)]
+    const { size, mtimeNs } = await stat(path, { bigint: true })
+    const origin = { path, look: hash('sha256', `,${size},${mtimeNs}`) }
+    await writeFile(record, JSON.stringify({ ...JSON.parse(await readFile(record, 'utf8')), origin }))
+  }
+  await utimes(join(publishDir, 'touched'), 1, 1)
+  await appendFile(join(publishDir, 'edited'), '!')
+  const startedAt = Date.now()
+  const { link } = await agent(home, { publishDir })
+  for (const name of ['touched', 'edited'])
+    await until(link, (row) => row.name === name && row.addedAt >= startedAt && seeding(row))
+  const { torrents } = await link.ask({ command: 'list' })
+  const [same, touched, edited] = names.map((name) => torrents.find((row) => row.name === name)!.infoHash)
+  assert.deepEqual([same, touched, torrents.length], [hashes[0], hashes[1], 3])
+  assert.doesNotMatch((await link.ask({ command: 'export', torrent: edited! })).magnet, /btmh/)
 })
 
 test('a folder that holds the token, or the downloads, is refused', async (t) => {

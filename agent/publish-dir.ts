@@ -23,9 +23,12 @@ const AGAIN_LOOKS = 60
 export type PublishOptions = {
   /** Without links. */
   readonly folder: string
-  readonly torrents: () => readonly Pick<Kept, 'infoHash' | 'name' | 'folder' | 'names' | 'origin'>[]
-  /** Resolves to its magnet link; rejects with why there is none. */
-  readonly publish: (origin: Origin) => Promise<string>
+  readonly torrents: () => readonly Pick<
+    Kept,
+    'infoHash' | 'infoHashV2' | 'name' | 'folder' | 'names' | 'origin'
+  >[]
+  /** Resolves to its magnet link; rejects with why there is none. `hybridHash`: see `Seen`. */
+  readonly publish: (origin: Origin, hybridHash: string | undefined) => Promise<string>
   /** Its files stay. */
   readonly remove: (infoHash: string) => Promise<void>
   readonly log: Logger
@@ -34,7 +37,13 @@ export type PublishOptions = {
 }
 
 /** How something looked last, and for how many looks it has. `done`: it has had its torrent so. */
-type Seen = { readonly look: string | Error; looks: number; done: boolean }
+type Seen = {
+  readonly look: string | Error
+  looks: number
+  done: boolean
+  /** The info-hash of the hybrid torrent that it had until its files were touched. */
+  hybridHash?: string | undefined
+}
 
 /** Makes it; resolves to its path without links. Rejects with `UsageError` where it would give away more. */
 export async function openPublishDir(path: string, config: AgentConfig): Promise<string> {
@@ -77,7 +86,12 @@ async function lookAt(folder: string, before: ReadonlyMap<string, Seen>): Promis
     const path = join(folder, name)
     const [look, last] = [await lookOf(path), before.get(path)]
     const same = last !== undefined && String(last.look) === String(look)
-    seen.set(path, same ? { ...last, looks: last.looks + 1 } : { look, looks: 0, done: false })
+    seen.set(
+      path,
+      same
+        ? { ...last, looks: last.looks + 1 }
+        : { look, looks: 0, done: false, hybridHash: last?.hybridHash },
+    )
   }
   return seen
 }
@@ -90,11 +104,12 @@ const lookOf = (path: string): Promise<string | Error> =>
   )
 
 async function removeStale(options: PublishOptions, seen: ReadonlyMap<string, Seen>): Promise<void> {
-  for (const { infoHash, folder, origin } of options.torrents()) {
+  for (const { infoHash, infoHashV2, folder, origin } of options.torrents()) {
     if (origin === null || folder !== options.folder) continue
     const now = seen.get(origin.path)
     if (now?.look === origin.look) now.done = true
     else {
+      if (now !== undefined) now.hybridHash = infoHashV2 === null ? undefined : infoHash
       await options.remove(infoHash)
       options.log.info({ path: origin.path, infoHash }, 'no longer published: it has changed, or is gone')
     }
@@ -107,7 +122,10 @@ async function publishWhole(options: PublishOptions, path: string, one: Seen): P
   if (options.torrents().some((torrent) => pathsOf(torrent).some((its) => isWithin(its, path)))) return
   try {
     if (look instanceof Error) throw look
-    options.log.info({ path, magnet: await options.publish({ path, look }) }, 'published from its folder')
+    options.log.info(
+      { path, magnet: await options.publish({ path, look }, one.hybridHash) },
+      'published from its folder',
+    )
     one.done = true
   } catch (error) {
     if (looks === 1 && !options.signal.aborted)

@@ -4,8 +4,8 @@
 import { createHash } from 'node:crypto'
 import { isIP } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
-import { decodeMembers, encode } from '@skep/wire/bencode.ts'
-import { type Contents, type Hash, METAINFO_LIMITS } from '@skep/wire/contents.ts'
+import { encode } from '@skep/wire/bencode.ts'
+import type { Contents, Hash } from '@skep/wire/contents.ts'
 import type { Command } from '@skep/wire/control.ts'
 import { magnetLink, readMagnet } from '@skep/wire/magnet.ts'
 import { type Metainfo, readMetainfo } from '@skep/wire/metainfo.ts'
@@ -149,20 +149,6 @@ export function torrentOf(
   const before = encode(tiers.length === 0 ? {} : { announce: tiers[0]![0]!, 'announce-list': tiers })
   const after = encode(pieceLayers.size === 0 ? {} : { 'piece layers': pieceLayers })
   return Buffer.concat([before.subarray(0, -1), Buffer.from('4:info'), infoBytes, after.subarray(1)])
-}
-
-/** A .torrent file that was read, with other announce URLs; all else stands there as it did. */
-export function withTiers(bytes: Uint8Array, tiers: Kept['tiers']): Uint8Array {
-  const decoded = decodeMembers(bytes, METAINFO_LIMITS)
-  if (!decoded.ok) throw new RangeError(decoded.reason)
-  const members = new Map([...decoded.value].map(([key, { raw }]) => [key, raw]))
-  const urls = tiers.flat()
-  for (const key of ['announce', 'announce-list']) members.delete(key)
-  if (urls.length > 0) members.set('announce', encode(urls[0]!))
-  if (urls.length > 1) members.set('announce-list', encode(tiers))
-  const sorted = [...members].sort(([a], [b]) => (a < b ? -1 : 1))
-  const parts = sorted.flatMap(([key, raw]) => [Buffer.from(`${key.length}:${key}`, 'latin1'), raw])
-  return Buffer.concat([Buffer.from('d'), ...parts, Buffer.from('e')])
 }
 
 /** Throws `Refusal`. */

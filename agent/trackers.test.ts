@@ -91,7 +91,7 @@ test('a ticket is used at its tracker, and is in nothing that is handed on', asy
   const open = await other.link.ask({ command: 'export', torrent: infoHash })
   assert.equal(open.ticketsLeftOut, 1)
   assert.doesNotMatch(open.magnet + atob(open.torrent), new RegExp(ticket))
-  assert.match(atob(open.torrent), /8:announce\d+:http:\/\/127.0.0.1:\d+\/announce4:info/)
+  assert.doesNotMatch(atob(open.torrent), /announce/)
   const whole = await other.link.ask({ command: 'export', torrent: infoHash, tickets: true })
   assert.match(whole.magnet, new RegExp(ticket))
   await Promise.all([maker.stop(), other.stop()])

@@ -2,6 +2,7 @@
 // windows show a torrent beside the list.
 
 import { signal } from '@preact/signals'
+import type { Settings } from '@skep/wire/control.ts'
 import { send } from './commands.ts'
 import { rate } from './model/format.ts'
 import type { Route } from './model/route.ts'
@@ -21,6 +22,13 @@ const loadPublish = async () => (await import('./views/publish.tsx')).Publish
 const loadSettings = async () => (await import('./views/settings.tsx')).Settings
 const loadEverybody = async () => (await import('./views/everybody.tsx')).Everybody
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
+const loadSlowDown = async () => (await import('./parts/slow-down.tsx')).SlowDown
+
+/** The alternative limits while the user is asked for their values; otherwise null. */
+const unsetLimits = signal<Settings['alternative'] | null>(null)
+const stopAsking = (): void => {
+  unsetLimits.value = null
+}
 
 const roomy = matchMedia('(min-width: 75rem)')
 const isWide = signal(roomy.matches)
@@ -135,6 +143,7 @@ function Header() {
           </button>
         </>
       )}
+      {unsetLimits.value && <Later load={loadSlowDown} alternative={unsetLimits.value} close={stopAsking} />}
       <p class="state" role="status">
         {linkState.value === 'closed' || staleSince.value !== null ? (
           <>
@@ -150,8 +159,7 @@ function Header() {
 }
 
 async function slowDown(on: boolean): Promise<void> {
-  const { alternative } = (await send({ command: 'settings' })) as {
-    alternative: { down: null; up: null; schedule: null }
-  }
-  await send({ command: 'settings', alternative: { ...alternative, on } })
+  const { alternative } = (await send({ command: 'settings' })) as Settings
+  if (on && alternative.down === null && alternative.up === null) unsetLimits.value = alternative
+  else await send({ command: 'settings', alternative: { ...alternative, on } })
 }

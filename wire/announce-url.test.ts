@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { publicUrl, ticketOf, withTickets } from './announce-url.ts'
+import { publicUrl, shareableUrl, ticketOf, withTickets } from './announce-url.ts'
 
 const TICKET = '__4AB12HehRdzKVdNRDM5YZwr7Q'
 const PASSKEY = '0123456789abcdef0123456789ABCDEF'
@@ -31,4 +31,12 @@ test('who has a ticket for a tracker of a torrent uses it there', () => {
   const mine = [`https://t.example/t/${TICKET}/announce`, 'udp://other.example:1/announce']
   const tiers = [['https://t.example/announce', 'udp://t.example:6969/announce'], ['udp://b.example:1']]
   assert.deepEqual(withTickets(tiers, mine), [[mine[0], 'udp://t.example:6969/announce'], tiers[1]])
+})
+
+test('a URL is shareable if nothing but a Skep ticket can be personal in it', () => {
+  for (const url of ['udp://t.example:1', 'wss://t.example/', 'http://[::1]:80/announce.php'])
+    assert.equal(shareableUrl(url), url)
+  assert.equal(shareableUrl(`https://t.example/t/${TICKET}/announce`), 'https://t.example/announce')
+  for (const rest of ['/k/announce', '/announce/k', '/announce?pid=k', `/announce?t=${TICKET}&pid=k`, '/k'])
+    assert.equal(shareableUrl(`https://t.example${rest}`), null)
 })

@@ -1,6 +1,5 @@
-// Announce URLs may be personal: a ticket of ours, or a passkey as other private trackers have it, stands in
-// path or query, and whoever has it is taken for its owner. So URLs that are handed on, in a .torrent file or
-// a magnet link, are stripped of it. Refuses: to guess what else in a URL could be a secret.
+// Personal announce URLs. A Skep ticket or another tracker's passkey is part of the URL, and the tracker
+// takes anyone who has it for its owner.
 
 /** A ticket (docs/operations/private-tracker.md): 20 bytes in base64url. */
 const TICKET = '[\\w-]{27}'
@@ -26,7 +25,22 @@ export function ticketOf(url: string): string | null {
   return (TICKET_IN_PATH.exec(parts.path) ?? said)?.[1] ?? null
 }
 
-/** The URL as anybody may know it. */
+/** A scheme, a host and port, and at most the conventional path. */
+const PLAIN_URL = /^[a-z]+:\/\/[^/?#@]+(\/|\/announce(\.php)?\/?)?$/i
+
+/**
+ * Returns the announce URL of a public torrent as others may see it: without a Skep ticket. Returns null if
+ * the rest has user info, a query or an unconventional path, because any of those can be a passkey.
+ */
+export function shareableUrl(url: string): string | null {
+  const open = ticketOf(url) === null ? url : publicUrl(url)
+  return PLAIN_URL.test(open.trim()) ? open : null
+}
+
+/**
+ * Returns the URL without the passkey forms that are known here, to match personal URLs of the same tracker.
+ * The result can still contain a passkey: use `shareableUrl` for output.
+ */
 export function publicUrl(url: string): string {
   // What is left may look like a secret, too.
   for (let open = url, before = ''; ; ) {

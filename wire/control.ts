@@ -42,7 +42,7 @@ const parts = v.pipe(v.array(part), v.minLength(1), v.maxLength(5))
 /** For who pays for each byte: every five seconds, and without maps of pieces unless they are named. */
 const sparing = v.optional(v.boolean(), false)
 
-/** What is handed on may hold tickets and passkeys of its announce URLs: whoever has it could use them. */
+/** Include the tracker URLs, web seeds and comments that can contain a passkey. */
 const tickets = v.optional(v.boolean(), false)
 
 /**
@@ -116,7 +116,7 @@ export const Command = v.variant('command', [
     command: v.literal('publish'),
     path: text,
     name: v.optional(text),
-    version: v.optional(torrentVersion, 'hybrid'),
+    version: v.optional(torrentVersion, 'v1'),
     private: v.optional(v.boolean(), false),
     comment: v.optional(text),
     /** Instead of the agent's own. */
@@ -267,7 +267,7 @@ export type AgentRow = {
   readonly dhtNodes: number | null
   /** It runs beside a cluster, and hands calls of that on. */
   readonly cluster: boolean
-  /** Announce URLs that `publish` uses where it is given none; personal tickets are left out. */
+  /** The default announce URLs of `publish`. `/…` replaces a path that can hold a passkey. */
   readonly trackers: readonly string[]
 }
 
@@ -388,8 +388,14 @@ export type Added = {
   /** Present if the .torrent file supplied the metadata that a magnet link was waiting for. */
   readonly metadataAdded?: true
 }
-/** `ticketsLeftOut`: announce URLs that are personal here, and are not in what is handed on. */
-type HandedOn = { readonly magnet: string; readonly torrent: string; readonly ticketsLeftOut: number }
+type HandedOn = {
+  readonly magnet: string
+  readonly torrent: string
+  /** The number of announce URLs that were left out or lost their ticket. 0 with `tickets`. */
+  readonly ticketsLeftOut: number
+  /** The other top-level fields of the .torrent file that were left out, such as `url-list` and `comment`. */
+  readonly fieldsLeftOut: readonly string[]
+}
 /** `torrent`: path of the .torrent file on the agent's machine. */
 export type Published = HandedOn & { readonly infoHash: string }
 /** `torrent`: bytes of the .torrent file in base64. */

@@ -10,9 +10,10 @@ import { FAILURE, IO, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { usersUmask } from '@skep/cli/guard.ts'
 import { harmless } from '@skep/cli/screen.ts'
 import { parseBytes } from '@skep/cli/values.ts'
-import type { Added, CommandInput } from '@skep/wire/control.ts'
+import type { Added, CommandInput, Exported, Published } from '@skep/wire/control.ts'
 import { readInfoHash } from '@skep/wire/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/links.ts'
+import { counted } from '@skep/wire/words.ts'
 import { type Asked, type Call, pathFor, printJson } from './call.ts'
 import { AgentError } from './link.ts'
 import { namedTorrent } from './naming.ts'
@@ -25,7 +26,7 @@ const TORRENT_FILE_MOST_BYTES = 32 * 1024 * 1024
 
 const WITH_TICKETS = [
   '--with-tickets',
-  'Leave tickets and passkeys in its announce URLs: whoever gets it announces in your name.',
+  'Include all tracker URLs, web seeds and comments. Anyone who gets them can use your passkey.',
 ] as const
 
 export const ADDING_CALLS: readonly Call[] = [
@@ -60,7 +61,7 @@ export const ADDING_CALLS: readonly Call[] = [
       ['--name <name>', 'Instead of that of the file or folder.'],
       ['--tracker <url...>', "Instead of the agent's own."],
       ['--private', 'Peers are to be had from its trackers only (BEP 27).'],
-      ['--version <version>', 'v1, v2 or hybrid, which is both.'],
+      ['--version <version>', 'v1 (default), v2 or hybrid. Transmission 3, aria2 and rtorrent need v1.'],
       ['--comment <text>', 'For people who read the file.'],
       ['--piece-length <size>', 'Such as 1MiB; chosen by the size where it is not said.'],
       WITH_TICKETS,
@@ -216,17 +217,20 @@ async function publish(asked: Asked, path = ''): Promise<number> {
       note(`hashed ${Math.floor(share * 100)} %`)
     },
   )
-  tellOfTickets(asked, published)
+  reportLeftOut(asked, published)
   if (json) printJson(asked, published)
   else print(`${published.infoHash}\n${published.magnet}\n${published.torrent}`)
   return OK
 }
 
-function tellOfTickets({ note }: Asked, { ticketsLeftOut }: { readonly ticketsLeftOut: number }): void {
-  if (ticketsLeftOut > 0)
-    note(
-      'its announce URLs are without your ticket: who gets it needs one, or --with-tickets leaves yours in',
-    )
+function reportLeftOut({ note }: Asked, { ticketsLeftOut, fieldsLeftOut }: Published | Exported): void {
+  const parts = [
+    ...(ticketsLeftOut > 0 ? [counted(ticketsLeftOut, 'tracker URL')] : []),
+    ...fieldsLeftOut.map((field) => (field === 'url-list' ? 'web seeds' : `"${harmless(field)}"`)),
+  ]
+  if (parts.length === 0) return
+  note(`left out or shortened because they can contain your passkey: ${parts.join(', ')}`)
+  note('add --with-tickets to include them, or let the recipient use their own URL with add --tracker')
 }
 
 const isVersion = (word: unknown): word is 'v1' | 'v2' | 'hybrid' =>
@@ -238,7 +242,7 @@ async function exportTorrent(asked: Asked, word = '', file?: string): Promise<nu
   const tickets = options.withTickets === true
   const exported = await link.ask({ command: 'export', torrent: infoHash, tickets })
   const { name, torrent, magnet } = exported
-  tellOfTickets(asked, exported)
+  reportLeftOut(asked, exported)
   const bytes = Buffer.from(torrent, 'base64')
   if (file === '-') {
     process.stdout.write(bytes)
@@ -256,7 +260,7 @@ async function exportTorrent(asked: Asked, word = '', file?: string): Promise<nu
     }[code ?? '']
     throw new AgentError(`${path}: ${why ?? fileFault(error)}`, IO)
   }
-  if (json) printJson(asked, { infoHash, name, magnet, torrent: resolve(path) })
+  if (json) printJson(asked, { ...exported, infoHash, torrent: resolve(path) })
   else print(`${path}\n${magnet}`)
   return OK
 }

@@ -22,7 +22,7 @@ export const LIMITING_CALLS: readonly Call[] = [
       ['--down <rate>', 'Bytes a second that come in, such as 500KiB or 20MB, or none.'],
       ['--up <rate>', 'Bytes a second that go out.'],
       ['--peer <address:port>', 'Of one peer of the torrent.'],
-      ['--alternative <on|off>', 'Use the alternative limits from now on.'],
+      ['--alternative <on|off>', 'Also apply the alternative limits; the lower limit wins.'],
       ['--alternative-down <rate>', 'The alternative limit of what comes in.'],
       ['--alternative-up <rate>', 'The alternative limit of what goes out.'],
       ['--schedule <hours>', 'When they hold: 08:00-18:00, 08:00-18:00/mon-fri, or off.'],
@@ -130,12 +130,19 @@ function alternativeOf(
 ): Settings['alternative'] | null {
   if (on !== undefined && on !== 'on' && on !== 'off') throw new UsageError(`--alternative ${on}: on or off`)
   if ([down, up, on, schedule].every((one) => one === undefined)) return null
-  return {
+  const changed = {
     down: down === undefined ? alternative.down : down,
     up: up === undefined ? alternative.up : up,
     on: on === undefined ? alternative.on : on === 'on',
     schedule: schedule === undefined ? alternative.schedule : scheduleOf(String(schedule)),
   }
+  const flag =
+    on === 'on' ? '--alternative on' : schedule !== undefined && schedule !== 'off' ? '--schedule' : null
+  if (flag !== null && changed.down === null && changed.up === null)
+    throw new UsageError(
+      `${flag}: no alternative limit is set; add --alternative-up RATE or --alternative-down RATE, such as ${SLOW}`,
+    )
+  return changed
 }
 
 /** `22:00-06:00/mon-fri`, `08:00-18:00/sat,sun`; without days: every day. Throws UsageError. */

@@ -92,10 +92,14 @@ test('what a torrent says beside its files; files under other names are found ag
 
 test('what no torrent can be made of is said in words', async () => {
   write('nothing/empty', 0)
+  write('blank/ /a', 1)
   for (const [making, reason] of [
     [{ path: join(folder, 'not-there') }, /no such file/],
     [{ path: join(folder, 'nothing') }, /nothing in it/],
     [{ pieceLengthBytes: 20_000 }, /power of two/],
+    [{ path: join(folder, 'blank') }, /"blank\/ \/a": some clients reject/],
+    [{ name: 'two\nlines' }, /some clients reject/],
+    [{ name: 'a/b' }, /contains "\/"/],
   ] as const) {
     const done = await makeTorrent({ path: join(folder, 'made'), version: 'v1', hashing, ...making })
     assert(!done.ok && reason.test(done.reason), JSON.stringify(done))

@@ -72,6 +72,8 @@ async function make(making: Making): Promise<Made> {
   const fault = faultOfPieceLength(pieceLengthBytes, sizeBytes)
   if (fault !== null) throw new Unfit(fault)
   const name = making.name || basename(path)
+  if (name.includes('/')) throw new Unfit(`the name ${JSON.stringify(name)} contains "/": choose another one`)
+  if (version === 'v1') for (const file of sources.files) checkPortable([name, ...file.path])
   const layout = new Layout(layOut(sources, name, pieceLengthBytes, version))
   const whole = sources.files.map((file) => join(basename(path), ...file.path))
   const sums = await hashAll(making, layout, whole)
@@ -89,6 +91,18 @@ async function make(making: Making): Promise<Made> {
   const elsewhere = real.map((file, i) => [file, whole[i]!] as const)
   const names = new Map(elsewhere.filter(([file, where]) => join(...usual[file]!) !== where))
   return { ok: true, bytes, metainfo, folder: dirname(path), names, leftOut: sources.leftOut }
+}
+
+/** aria2 1.36 rejects a torrent with a tab or line break in a name; Transmission 3.00 rejects the others. */
+const UNPORTABLE_NAME = /[\t-\r]|^[. ]+$/
+
+/** Throws `Unfit` if a path in the torrent would make a common client reject the whole torrent. */
+function checkPortable(path: readonly string[]): void {
+  if (path.some((name) => UNPORTABLE_NAME.test(name)))
+    throw new Unfit(
+      `cannot publish ${JSON.stringify(path.join('/'))}: some clients reject a name that has a tab or line ` +
+        'break, or only spaces and dots; rename it',
+    )
 }
 
 const leftOutText = (count: number): string =>

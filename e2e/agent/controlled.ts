@@ -17,7 +17,7 @@ const DOWNLOAD_MS = 60_000
 const run = promisify(execFile)
 
 /** What `skep agent WORDS --json` prints. */
-async function tell<T>(agent: Agent, ...words: readonly string[]): Promise<T> {
+export async function tell<T>(agent: Agent, ...words: readonly string[]): Promise<T> {
   const program = join(import.meta.dirname, '../../skep.ts')
   const which = ['--agent', agent.control, '--data-dir', agent.dataDir, '--json']
   const { stdout } = await run(process.execPath, [program, 'agent', ...words, ...which], {

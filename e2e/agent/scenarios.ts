@@ -7,6 +7,7 @@ import { CONTROLLED } from './controlled.ts'
 import { FAULTS } from './faults.ts'
 import { FINDING } from './finding.ts'
 import { LIMITS } from './limits.ts'
+import { defaultPublish } from './publishing.ts'
 import type { Scene } from './scene.ts'
 
 export type Scenario = {
@@ -21,6 +22,7 @@ export type Scenario = {
 
 export const scenariosWith = (clients: readonly Client[]): Scenario[] => [
   ...withClients(clients),
+  ...clients.filter(({ name }) => name !== 'webtorrent').map(defaultPublish),
   ...FINDING,
   ...LIMITS,
   ...CONTROLLED,

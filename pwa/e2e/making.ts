@@ -16,8 +16,10 @@ export const made: Scenario = {
     await page.getByRole('button', { name: /^\/.*downloads$/ }).click()
     await page.getByRole('button', { name: 'Choose: mine.txt' }).click()
     await page.getByLabel('Private').check()
-    await page.getByLabel('Trackers, one a line').fill('http://tracker.invalid/announce')
+    await page.getByLabel('Trackers, one a line').fill('http://tracker.invalid/KEY/announce')
     await page.getByLabel('Size of pieces').selectOption('1 MiB')
+    if ((await page.getByLabel('Format').inputValue()) !== 'v1') throw new Error('the default is not v1')
+    await page.getByLabel('Format').selectOption('hybrid')
     await fits(page)
     await page.getByRole('button', { name: 'Publish' }).click()
     await page.getByRole('heading', { name: 'mine.txt' }).waitFor()
@@ -25,7 +27,33 @@ export const made: Scenario = {
     await page.getByText('http://tracker.invalid').waitFor()
     const [row] = JSON.parse(await agent.tell('list', '--json')) as { private: boolean }[]
     if (row?.private !== true) throw new Error('it is not private')
+    await page.getByRole('button', { name: 'Share' }).click()
+    await page.getByText('1 tracker URL was left out').waitFor()
+    const link = page.getByRole('textbox', { name: 'Magnet link' })
+    if (!/^(?!.*KEY).*btmh/.test(await link.inputValue())) throw new Error('not a hybrid without a passkey')
+    await page.getByLabel('Include all tracker URLs').click()
+    await page.getByText('can use your passkey').waitFor()
+    if (!(await link.inputValue()).includes('KEY')) throw new Error('the tracker URL is missing')
     return 'mine.txt'
+  },
+}
+
+export const slowed: Scenario = {
+  name: '"Slow down" asks for limits when none are set, and never raises a limit',
+  async play(world: World) {
+    const agent = await world.agent('slowed', ['--max-up', '100kB'])
+    const refusal = await agent.tell('limit', '--alternative', 'on').catch(String)
+    if (!refusal.includes('no alternative limit is set')) throw new Error(`the CLI printed: ${refusal}`)
+    const page = await world.page(agent, PHONE)
+    await page.getByRole('button', { name: 'Slow down' }).click()
+    const dialog = page.getByRole('dialog')
+    await dialog.getByLabel('Download speed').selectOption('500000')
+    await fits(page)
+    await dialog.getByRole('button', { name: 'Slow down' }).click()
+    await page.getByRole('button', { name: 'Slow down', pressed: true }).waitFor()
+    const active = (await agent.tell('limit')).split('\n').at(-1)!
+    if (/none|no limit/.test(active)) throw new Error(`a limit is missing: ${active}`)
+    return active
   },
 }
 

@@ -4,18 +4,28 @@ import type { Exported } from '@skep/wire/control.ts'
 import { useRef, useState } from 'preact/hooks'
 import { complain, send } from '../commands.ts'
 import { words } from '../preferences.ts'
+import { laterWords } from '../words/later.ts'
 import { Icon } from './icon.tsx'
 import { QrCode } from './qr-code.tsx'
+import { Switch } from './switch.tsx'
 
 export function Share({ infoHash, name }: { infoHash: string; name: string }) {
   const w = words.value
   const dialog = useRef<HTMLDialogElement>(null)
-  const [magnet, know] = useState('')
+  const [{ magnet, ticketsLeftOut, tickets }, know] = useState({
+    magnet: '',
+    ticketsLeftOut: 0,
+    tickets: false,
+  })
+  const load = async (tickets: boolean): Promise<void> => {
+    const exported = (await send({ command: 'export', torrent: infoHash, tickets })) as Exported
+    know({ ...exported, tickets })
+  }
   const open = async (): Promise<void> => {
-    const exported = (await send({ command: 'export', torrent: infoHash })) as Exported
-    know(exported.magnet)
+    await load(false)
     dialog.current?.showModal()
   }
+  const later = laterWords.value
   return (
     <>
       <button type="button" onClick={() => void open().catch(complain)}>
@@ -34,6 +44,12 @@ export function Share({ infoHash, name }: { infoHash: string; name: string }) {
             aria-label={w.magnet}
             onFocus={(e) => e.currentTarget.select()}
           />
+          {(tickets || ticketsLeftOut > 0) && (
+            <>
+              <Switch name={later.withPasskeys} on={tickets} turn={(on) => void load(on).catch(complain)} />
+              <p class="hint">{tickets ? later.passkeysIncluded : later.trackersLeftOut(ticketsLeftOut)}</p>
+            </>
+          )}
           <div class="actions">
             <button type="submit">{w.close}</button>
             {navigator.share === undefined ? null : (

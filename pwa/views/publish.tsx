@@ -12,6 +12,7 @@ import { Switch } from '../parts/switch.tsx'
 import { words } from '../preferences.ts'
 import { agent } from '../store.ts'
 import '../styles/screens.css'
+import { laterWords } from '../words/later.ts'
 
 export function Publish() {
   const w = words.value
@@ -45,6 +46,8 @@ type Chosen = {
 
 /** Bytes; null: as fits the size. */
 const PIECES = [null, ...[18, 20, 22, 24].map((power) => 2 ** power)]
+const VERSIONS = ['v1', 'hybrid', 'v2'] as const
+type Version = (typeof VERSIONS)[number]
 const linesOf = (text: string): string[] => text.split(/\s+/).filter((line) => line !== '')
 
 function Making({ path, complain, back }: Chosen) {
@@ -52,6 +55,7 @@ function Making({ path, complain, back }: Chosen) {
   const [isPrivate, keep] = useState(false)
   const [making, make] = useState(false)
   const [pieceLengthBytes, cut] = useState<number | null>(null)
+  const [version, setVersion] = useState<Version>('v1')
   const own = (agent.value?.trackers ?? []).join('\n')
   const [trackers, announce] = useState(own)
   const publish = async (): Promise<void> => {
@@ -59,7 +63,10 @@ function Making({ path, complain, back }: Chosen) {
     make(true)
     try {
       const made = (await send({
-        ...{ command: 'publish', path, private: isPrivate },
+        command: 'publish',
+        path,
+        private: isPrivate,
+        version,
         ...(pieceLengthBytes === null ? {} : { pieceLengthBytes }),
         // Its own trackers the agent knows better: with tickets, and with whom else to tell.
         ...(trackers === own ? {} : { trackers: linesOf(trackers) }),
@@ -87,6 +94,7 @@ function Making({ path, complain, back }: Chosen) {
         />
       </label>
       <PieceSize value={pieceLengthBytes} choose={cut} />
+      <Format value={version} choose={setVersion} />
       {making ? (
         <p role="status">
           <progress value={progress.value ?? 0} aria-label={w.hashing} /> {w.hashing}{' '}
@@ -103,6 +111,25 @@ function Making({ path, complain, back }: Chosen) {
         </div>
       )}
     </div>
+  )
+}
+
+function Format({ value, choose }: { value: Version; choose: (version: Version) => void }) {
+  const later = laterWords.value
+  return (
+    <>
+      <label class="field">
+        {later.format}
+        <select value={value} onChange={({ currentTarget }) => choose(currentTarget.value as Version)}>
+          {VERSIONS.map((each) => (
+            <option key={each} value={each}>
+              {later.formats[each]}
+            </option>
+          ))}
+        </select>
+      </label>
+      <p class="hint">{later.formatText}</p>
+    </>
   )
 }
 

@@ -41,7 +41,8 @@ export function Settings() {
         complain(error)
         know((before) => before ?? null)
       })
-  useEffect(() => set({}), [])
+  // The switch in the header changes the settings too.
+  useEffect(() => set({}), [agent.value?.alternative])
   // The agent answers at once, and what would stand above the rest later would push it away.
   if (settings === undefined && linkState.value === 'open')
     return (
@@ -58,6 +59,10 @@ export function Settings() {
           <Rate name={w.down} value={settings.down} choose={(down) => set({ down })} />
           <Rate name={w.up} value={settings.up} choose={(up) => set({ up })} />
           <h2>{w.slowerLimits}</h2>
+          <p class="hint">
+            {(settings.alternative.down ?? settings.alternative.up) === null && later.chooseLimit}{' '}
+            {later.lowerLimit}
+          </p>
           <Rate
             name={w.down}
             value={settings.alternative.down}

@@ -37,6 +37,17 @@ export const laterEn = {
   fromRatio: 'From ratio',
   slowly: 'Each at most',
   slowed: 'It has given enough, and goes on slowly.',
+  chooseLimit: 'Choose at least one limit.',
+  lowerLimit: 'If your normal limit is lower, it still applies.',
+  format: 'Format',
+  formats: { v1: 'v1 (all clients)', hybrid: 'Hybrid (v1 and v2)', v2: 'v2 only' },
+  formatText: 'Transmission 3, aria2 and rtorrent need v1.',
+  withPasskeys: 'Include all tracker URLs',
+  trackersLeftOut: (n: number) =>
+    n === 1
+      ? '1 tracker URL was left out or shortened because it can contain your passkey.'
+      : `${n} tracker URLs were left out or shortened because they can contain your passkey.`,
+  passkeysIncluded: 'Anyone who gets this link can use your passkey.',
   labels: 'Labels',
   newLabel: 'New label',
   addLabel: 'Add',

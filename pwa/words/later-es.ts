@@ -36,6 +36,17 @@ export const laterEs: LaterWords = {
   fromRatio: 'Desde el ratio',
   slowly: 'Cada uno, como mucho',
   slowed: 'Ya ha dado lo suficiente y sigue despacio.',
+  chooseLimit: 'Elige al menos un límite.',
+  lowerLimit: 'Si tu límite normal es más bajo, se sigue aplicando.',
+  format: 'Formato',
+  formats: { v1: 'v1 (todos los clientes)', hybrid: 'Híbrido (v1 y v2)', v2: 'Solo v2' },
+  formatText: 'Transmission 3, aria2 y rtorrent necesitan v1.',
+  withPasskeys: 'Incluir todas las URL de trackers',
+  trackersLeftOut: (n: number) =>
+    n === 1
+      ? 'Se omitió o acortó 1 URL de tracker porque puede contener tu passkey.'
+      : `Se omitieron o acortaron ${n} URL de trackers porque pueden contener tu passkey.`,
+  passkeysIncluded: 'Quien reciba este enlace podrá usar tu passkey.',
   labels: 'Etiquetas',
   newLabel: 'Etiqueta nueva',
   addLabel: 'Añadir',
