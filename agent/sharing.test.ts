@@ -41,7 +41,7 @@ test('`export` leaves out every field of a private torrent that can hold a passk
   const { link } = await agent(await folder(t))
   const result = await exported(link, 'private', true, {
     announce: `http://${KEY}.invalid/announce`,
-    'announce-list': [PERSONAL, [PLAIN]],
+    'announce-list': [PERSONAL, [` ${PLAIN}`]],
     comment: `https://site.invalid/details?id=1&key=${KEY}`,
     'creation date': 1,
     httpseeds: [PERSONAL[0]!],

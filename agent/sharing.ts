@@ -74,9 +74,9 @@ export function share({ bytes, contents, tiers, isOwn }: Original, withPasskeys:
   }
 }
 
-/** Returns the non-empty strings in a value and in the lists nested in it. */
+/** Returns the trimmed, non-empty strings in a value and in the lists nested in it. */
 function stringsIn(value: Bencode | undefined): string[] {
-  if (value instanceof Uint8Array) return value.length === 0 ? [] : [Buffer.from(value).toString()]
+  if (value instanceof Uint8Array) return [Buffer.from(value).toString().trim()].filter(Boolean)
   return Array.isArray(value) ? value.flatMap(stringsIn) : []
 }
 

@@ -34,7 +34,7 @@ const PLAIN_URL = /^[a-z]+:\/\/[^/?#@]+(\/|\/announce(\.php)?\/?)?$/i
  */
 export function shareableUrl(url: string): string | null {
   const open = ticketOf(url) === null ? url : publicUrl(url)
-  return PLAIN_URL.test(open.trim()) ? open : null
+  return PLAIN_URL.test(open) ? open : null
 }
 
 /**
