@@ -289,7 +289,7 @@ export class TorrentRun extends Swarm implements Home {
     return this.contents.piecesCount
   }
 
-  protected allowancesOf(address: string): Allowances {
+  allowancesOf(address: string): Allowances {
     const own = this.bucketsOf(address)
     return {
       down: new Allowance(own.down, this.down, this.common.down),
@@ -344,6 +344,7 @@ export class TorrentRun extends Swarm implements Home {
         const fits = ({ address }: Candidate): boolean => mayTellOf(connection.messenger.address, address)
         connection.tellLong(MESSAGE.extended, encodePex(number, added.filter(fits), dropped.filter(fits)))
       },
+      wrongPiece: (from, piece) => this.webSeeds?.wrongPiece(from, piece),
       disconnect: (to, reason) => this.expel(peer(to), reason),
       complete: () => this.completed(),
     }

@@ -131,7 +131,7 @@ const WALLS: readonly Wall[] = [
   { in: 'agent/net/', may: ['agent/torrent/', 'wire/'] },
   { in: 'agent/disk/', may: ['agent/torrent/', 'wire/'] },
   { in: 'agent/finding/', may: ['wire/'] },
-  { in: 'agent/web-seeds/', may: ['agent/finding/', 'agent/net/', 'wire/'] },
+  { in: 'agent/web-seeds/', may: ['agent/finding/', 'agent/net/', 'agent/torrent/', 'wire/'] },
   { in: 'agent/making/', may: ['agent/disk/', 'wire/'] },
   { in: 'agent/control/', may: ['wire/', 'pwa/files.ts'] },
   { in: 'agent/client/', may: ['wire/', 'cli/'] },

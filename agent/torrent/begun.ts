@@ -69,6 +69,11 @@ export class Begun {
     return Math.min(BLOCK_BYTES, this.lengthBytes - block * BLOCK_BYTES)
   }
 
+  /** Makes `take` return the free blocks in ascending order, also those that were given back. */
+  sortFree(): void {
+    this.free.subarray(0, this.freeCount).sort().reverse()
+  }
+
   /** The next free block, from now on asked of that peer. */
   take(peer: PeerNumber): number {
     const block = this.free[--this.freeCount]!

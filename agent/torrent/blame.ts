@@ -6,6 +6,7 @@
 import { expel } from './admission.ts'
 import type { Begun } from './begun.ts'
 import type { Effects, PeerNumber } from './events.ts'
+import { unlearnOne } from './interest.ts'
 import type { Peer } from './peer.ts'
 import type { Torrent } from './torrent.ts'
 
@@ -38,6 +39,14 @@ export function ban(t: Torrent, peer: Peer, reason: string, effects: Effects): v
   t.inFlight.forget(peer.number)
 }
 
+/** A peer is banned for wrong bytes. A web seed only loses the piece: its other files are usually intact. */
+function punish(t: Torrent, peer: Peer, piece: number, reason: string, effects: Effects): void {
+  if (peer.webSeed) {
+    unlearnOne(t, peer, piece)
+    effects.wrongPiece?.(peer.number, piece)
+  } else ban(t, peer, reason, effects)
+}
+
 /** The piece's hash was wrong. */
 export function accuse(t: Torrent, begun: Begun, sums: Uint8Array | null, effects: Effects): void {
   t.counts.wrongPieces++
@@ -45,7 +54,7 @@ export function accuse(t: Torrent, begun: Begun, sums: Uint8Array | null, effect
   const senders = new Set(begun.from.subarray(0, begun.blocks))
   const peers = [...senders].map((number) => t.peers.get(number)).filter((peer) => peer !== undefined)
   if (senders.size === 1) {
-    for (const peer of peers) ban(t, peer, 'sent a piece that is wrong', effects)
+    for (const peer of peers) punish(t, peer, begun.piece, 'sent a piece that is wrong', effects)
     return
   }
   for (const peer of peers) peer.parole = true
@@ -55,7 +64,7 @@ export function accuse(t: Torrent, begun: Begun, sums: Uint8Array | null, effect
     piece: begun.piece,
     sums: new Uint8Array(sums),
     senders: begun.from.slice(0, begun.blocks),
-    addresses: new Map(peers.map((peer) => [peer.number, peer.address])),
+    addresses: new Map(peers.filter((peer) => !peer.webSeed).map((peer) => [peer.number, peer.address])),
   })
 }
 
@@ -84,7 +93,7 @@ export function convict(t: Torrent, piece: number, sums: Uint8Array, effects: Ef
   t.cases = t.cases.filter((one) => one.piece !== piece)
   for (const [number, address] of guilty) {
     const peer = t.peers.get(number)
-    if (peer !== undefined) ban(t, peer, 'sent a block that is wrong', effects)
+    if (peer !== undefined) punish(t, peer, piece, 'sent a block that is wrong', effects)
     else if (address !== '') t.candidates.ban(address)
   }
 }

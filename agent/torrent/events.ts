@@ -45,6 +45,10 @@ export type TorrentEvent =
   | { kind: 'disconnected'; peer: PeerNumber }
   | { kind: 'choke' | 'unchoke' | 'interested' | 'not-interested'; peer: PeerNumber }
   | { kind: 'have'; peer: PeerNumber; piece: number }
+  /** The peer is a web seed (BEP 19). Comes again if the server turns out to ignore `Range`. */
+  | { kind: 'web-seed'; peer: PeerNumber; ignoresRange: boolean }
+  /** A web seed cannot deliver this piece. `have` reverses it. */
+  | { kind: 'dont-have'; peer: PeerNumber; piece: number }
   /** As sent: high bit first (BEP 3); checked for length and spare bits by the core. */
   | { kind: 'bitfield'; peer: PeerNumber; bits: Uint8Array }
   | { kind: 'have-all' | 'have-none'; peer: PeerNumber }
@@ -143,6 +147,8 @@ export type Effects = {
   suggest(peer: PeerNumber, piece: number): void
   /** Tell the peer who has come and who has gone (BEP 11). */
   pex(peer: PeerNumber, added: readonly PexPeer[], dropped: readonly Candidate[]): void
+  /** A web seed has sent wrong bytes of this piece. Shells without web seeds omit it. */
+  wrongPiece?(peer: PeerNumber, piece: number): void
   connect(candidate: Candidate): void
   disconnect(peer: PeerNumber, reason: string): void
   /** All that is wanted is here and written. */

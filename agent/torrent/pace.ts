@@ -62,7 +62,8 @@ function deepen(peer: Peer, bytesPerSecond: number, seconds: number): void {
 
 /** A silent peer's requests go to others; it is asked for one block from then on, until that comes. */
 function giveUp(t: Torrent, peer: Peer, effects: Effects): void {
-  if (peer.asked === 0) return
+  // A server that ignores `Range` delivers nothing while the start of a file is skipped.
+  if (peer.asked === 0 || peer.ignoresRange) return
   const blockMs = peer.downRate > 0 ? (BLOCK_BYTES * 1000) / peer.downRate : 0
   const patienceMs = Math.min(Math.max(SILENCE_MS, SILENCE_BLOCKS * blockMs), SILENCE_MOST_MS)
   if (t.nowMs - peer.movedMs < patienceMs) return

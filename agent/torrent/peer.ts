@@ -40,6 +40,12 @@ export class Peer {
   /** BEP 21: it will never ask. */
   uploadOnly = false
 
+  /** An HTTP server (BEP 19), and whether it sends whole files instead of ranges. */
+  webSeed = false
+  ignoresRange = false
+  /** The piece that was last begun with it, or -1. */
+  lastPiece = -1
+
   /** Requests that it has not answered. */
   asked = 0
   /** Requests that it should have at any time. */

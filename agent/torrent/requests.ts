@@ -9,6 +9,7 @@ import { suggestedBy } from './fast.ts'
 import { canBegin, countOpen, has, mayJoin } from './interest.ts'
 import type { Peer } from './peer.ts'
 import { RARE } from './picker.ts'
+import { needsOrder, nextInOrder, nextInRun } from './runs.ts'
 import { makeRoom } from './stale.ts'
 import type { Torrent } from './torrent.ts'
 
@@ -25,6 +26,8 @@ const UNPROVEN_LEAST = 64
 const REFUSALS_MOST = 256
 /** More than that is never counted. */
 const COMMON = 0xffff
+/** For `join`: no piece of another peer is this rare. */
+const OWN_ONLY = -1
 /** Requests at a peer whose speed is not known yet, however many there are. */
 const SHARE_LEAST = 8
 /** Blocks that a peer may race for at the end. */
@@ -52,7 +55,11 @@ export function ask(t: Torrent, peer: Peer, effects: Effects): void {
   let room = most - peer.asked
   if (room < Math.min(BATCH_MOST, Math.floor(most * BATCH_SHARE) + 1)) return
   if (peer.asked === 0) peer.movedMs = t.nowMs
-  const rarity = rarityFor(t, peer)
+  if (peer.webSeed && needsOrder(t, peer)) {
+    peer.hungry = askInOrder(t, peer, room, effects) > 0
+    return
+  }
+  const rarity = peer.webSeed ? OWN_ONLY : rarityFor(t, peer)
   room -= join(t, peer, room, rarity, effects)
   if (room > 0 && t.readers.size > 0) room -= hurry(t, peer, room, effects)
   while (room > 0 && canBegin(t, peer)) {
@@ -71,6 +78,22 @@ export function ask(t: Torrent, peer: Peer, effects: Effects): void {
   peer.hungry = room > 0
 }
 
+/** Requests pieces in the torrent's order. Returns the room that is left. */
+function askInOrder(t: Torrent, peer: Peer, room: number, effects: Effects): number {
+  let left = room
+  while (left > 0) {
+    const piece = nextInOrder(t, peer)
+    if (piece < 0) break
+    const known = t.inFlight.of(piece)
+    if (known === null && t.inFlight.full && !makeRoom(t, peer, effects)) break
+    const begun = known ?? begin(t, peer, piece)
+    begun.by = peer.number
+    peer.lastPiece = piece
+    left -= askOf(t, peer, begun, left, effects)
+  }
+  return left
+}
+
 function depthOf(t: Torrent, peer: Peer): number {
   // While its speed is not known, its share of the buffers is as large as anybody's.
   const share = peer.starting ? Math.max(SHARE_LEAST, Math.floor(t.inFlight.room / t.peers.size)) : peer.depth
@@ -84,10 +107,19 @@ function join(t: Torrent, peer: Peer, room: number, most: number, effects: Effec
   for (let i = 0; i < t.inFlight.open.length && count < room; ) {
     const begun = t.inFlight.open[i]!
     const fits = begun.by === peer.number || most === COMMON || t.picker.availabilityOf(begun.piece) <= most
-    if (fits && mayJoin(peer, begun)) count += askOf(t, peer, begun, room - count, effects)
+    if (fits && mayJoin(peer, begun) && !isInRun(t, peer, begun))
+      count += askOf(t, peer, begun, room - count, effects)
     if (t.inFlight.open[i] === begun) i++
   }
   return count
+}
+
+/** A web seed is receiving the piece in a long response, and `peer` can begin another one instead. */
+function isInRun(t: Torrent, peer: Peer, begun: Begun): boolean {
+  if (begun.by === peer.number) return false
+  const owner = t.peers.get(begun.by)
+  if (owner === undefined || !owner.webSeed || owner.snubbed || owner.lastPiece !== begun.piece) return false
+  return has(owner, begun.piece) && t.readers.size === 0 && !t.inFlight.full && canBegin(t, peer)
 }
 
 /**
@@ -106,6 +138,7 @@ function nextOf(t: Torrent, peer: Peer): number {
   const ahead = t.readers.size > 0 || t.sequential !== null ? nextAhead(t, peer) : -1
   if (ahead >= 0) return ahead
   const best = t.picker.best(peer)
+  if (peer.webSeed && best >= 0) return nextInRun(t, peer, best)
   const suggested = best >= 0 && peer.suggested.length > 0 ? suggestedBy(t, peer) : -1
   if (suggested < 0) return best
   return t.picker.availabilityOf(suggested) <= t.picker.availabilityOf(best) ? suggested : best
@@ -130,6 +163,7 @@ function begin(t: Torrent, peer: Peer, piece: number): Begun {
   countOpen(t, piece, -1)
   const begun = t.inFlight.begin(piece, t.lengthOf(piece), t.nowMs)
   begun.by = peer.number
+  peer.lastPiece = piece
   if (peer.parole || t.isCase(piece)) begun.only = peer.number
   return begun
 }
@@ -137,6 +171,7 @@ function begin(t: Torrent, peer: Peer, piece: number): Begun {
 /** As many of its free blocks as fit; how many that were. */
 function askOf(t: Torrent, peer: Peer, begun: Begun, room: number, effects: Effects): number {
   const count = Math.min(room, begun.freeCount)
+  if (peer.webSeed) begun.sortFree()
   for (let i = 0; i < count; i++) {
     const block = begun.take(peer.number)
     effects.request(peer.number, begun.piece, block * BLOCK_BYTES, begun.lengthOf(block))

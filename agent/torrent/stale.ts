@@ -11,6 +11,12 @@ import type { Torrent } from './torrent.ts'
 /** Where a piece has blocks, somebody may go on with it for so long. */
 const STALE_MS = 10_000
 
+/** The peer that was sending this piece cannot finish it: its buffer may be taken without the usual wait. */
+export function expire(t: Torrent, piece: number): void {
+  const begun = t.inFlight.of(piece)
+  if (begun !== null) begun.movedMs = t.nowMs - STALE_MS
+}
+
 /** For a piece of that peer's. False: no buffer can be given up. */
 export function makeRoom(t: Torrent, peer: Peer, effects: Effects): boolean {
   let least: Begun | null = null

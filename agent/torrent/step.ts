@@ -8,13 +8,14 @@ import { choke, chooseServed, fillSlots } from './choker.ts'
 import type { Effects, PeerNumber, TorrentEvent } from './events.ts'
 import { hint, welcome } from './fast.ts'
 import { takesPeers, tell, told } from './gossip.ts'
-import { learn, learnAll, learnBits, sayInterest } from './interest.ts'
+import { learn, learnAll, learnBits, sayInterest, unlearnOne } from './interest.ts'
 import { pace } from './pace.ts'
 import { type Peer, REQUESTS_ASSUMED } from './peer.ts'
 import { finish, lost, restore, verified } from './pieces.ts'
 import { prioritize } from './priorities.ts'
 import { believe, believeInTime, refused } from './refusals.ts'
 import { ask, askHungry, receive, share, takeAllBack } from './requests.ts'
+import { expire } from './stale.ts'
 import type { Torrent } from './torrent.ts'
 import { request, served } from './uploads.ts'
 
@@ -137,6 +138,10 @@ function hear(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void 
     case 'have':
       has(t, peer, event.piece, effects)
       break
+    case 'web-seed':
+    case 'dont-have':
+      hearWebSeed(t, peer, event, effects)
+      break
     case 'bitfield':
     case 'have-all':
     case 'have-none':
@@ -162,14 +167,7 @@ function hear(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void 
       else bother(t, peer, 1, effects)
       break
     case 'extended-handshake':
-      if (event.requestsMost > 0) {
-        peer.requestsMost = event.requestsMost
-        peer.saysMost = true
-      }
-      peer.uploadOnly = event.uploadOnly
-      listensAt(t, peer, event.listenPort)
-      if (event.pex) takesPeers(t, peer)
-      dropUseless(t, peer, effects)
+      introduced(t, peer, event, effects)
       break
     case 'pex':
       told(t, peer, event.added, effects)
@@ -191,6 +189,32 @@ function hear(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void 
       if (!hint(t, peer, event.kind, event.piece)) bother(t, peer, 1, effects)
       else if (event.kind === 'allowed-fast') ask(t, peer, effects)
   }
+}
+
+type ExtendedHandshake = Extract<TorrentEvent, { kind: 'extended-handshake' }>
+
+function introduced(t: Torrent, peer: Peer, event: ExtendedHandshake, effects: Effects): void {
+  if (event.requestsMost > 0) {
+    peer.requestsMost = event.requestsMost
+    peer.saysMost = true
+  }
+  peer.uploadOnly = event.uploadOnly
+  listensAt(t, peer, event.listenPort)
+  if (event.pex) takesPeers(t, peer)
+  dropUseless(t, peer, effects)
+}
+
+type WebSeedEvent = Extract<TorrentEvent, { kind: 'web-seed' | 'dont-have' }>
+
+function hearWebSeed(t: Torrent, peer: Peer, event: WebSeedEvent, effects: Effects): void {
+  if (event.kind === 'web-seed') {
+    peer.webSeed = true
+    peer.ignoresRange = event.ignoresRange
+    return
+  }
+  unlearnOne(t, peer, event.piece)
+  expire(t, event.piece)
+  sayInterest(t, peer, effects)
 }
 
 function choked(t: Torrent, peer: Peer, choking: boolean, effects: Effects): void {

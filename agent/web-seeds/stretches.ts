@@ -1,34 +1,36 @@
-// Where a web seed (BEP 19) has the bytes of a torrent: a range of pieces as ranges of files behind URLs.
-// Refuses: to ask for zeros that only align the next file.
+// Maps a byte range of a torrent to ranges of its files, and files to the URLs of a web seed (BEP 19).
 
 import type { Contents } from '@skep/wire/contents.ts'
 
-/** `url` null: zeros, which nobody has to send. */
+/** `lengthBytes` of a file from `fromBytes` on. `atBytes` is their offset in the range that was mapped. */
 export type Stretch = {
-  readonly url: string | null
+  readonly file: number
   readonly fromBytes: number
   readonly lengthBytes: number
+  readonly atBytes: number
 }
 
-/** In the order of the torrent, without gaps. `offsetBytes` of the torrent's run. */
+/** The parts of files in a range of the torrent, in order. Padding, which is all zeros, is left out. */
 export function* stretchesOf(
-  base: string,
-  contents: Contents,
+  { files }: Contents,
   offsetBytes: number,
   lengthBytes: number,
 ): Iterable<Stretch> {
-  let at = offsetBytes
   const end = offsetBytes + lengthBytes
-  for (const [file, { offsetBytes: begin, lengthBytes: of, padding }] of contents.files.entries()) {
-    if (at === end || begin >= end) break
-    if (begin + of <= at) continue
-    if (begin > at) yield { url: null, fromBytes: 0, lengthBytes: begin - at }
-    at = Math.max(at, begin)
-    const length = Math.min(end, begin + of) - at
-    yield { url: padding ? null : urlOf(base, contents, file), fromBytes: at - begin, lengthBytes: length }
-    at += length
+  // Binary search for the last file that starts at or before the range.
+  let [low, high] = [0, files.length - 1]
+  while (low < high) {
+    const middle = Math.ceil((low + high) / 2)
+    if (files[middle]!.offsetBytes <= offsetBytes) low = middle
+    else high = middle - 1
   }
-  if (at < end) yield { url: null, fromBytes: 0, lengthBytes: end - at }
+  for (let file = low; file < files.length && files[file]!.offsetBytes < end; file++) {
+    const { offsetBytes: start, lengthBytes: size, padding } = files[file]!
+    const from = Math.max(offsetBytes, start)
+    const length = Math.min(end, start + size) - from
+    if (length > 0 && !padding)
+      yield { file, fromBytes: from - start, lengthBytes: length, atBytes: from - offsetBytes }
+  }
 }
 
 /**

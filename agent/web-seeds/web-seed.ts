@@ -1,10 +1,6 @@
-// A web server (BEP 19) that looks like a peer: what it is asked for by messages, it fetches as ranges of
-// files by HTTP, and hands on as blocks while they arrive. So it is limited, measured and blamed as any other
-// peer, and its bytes are copied no more than theirs. Refuses: answers that are not the range that was asked
-// for.
+// One session with a web seed (BEP 19), which the torrent sees as a peer: block requests are answered with
+// bytes from HTTP responses. Rate limits, statistics and hash checks therefore work as for any other peer.
 
-import type { Agent } from 'node:http'
-import type { Contents } from '@skep/wire/contents.ts'
 import { encodeExtendedHandshake } from '@skep/wire/extensions.ts'
 import {
   BLOCK_HEAD_BYTES,
@@ -17,32 +13,21 @@ import {
   type PeerMessages,
   SHORT_MOST_BYTES,
 } from '@skep/wire/peer-wire.ts'
-import { open, reasonOf, retryAfter } from '../finding/fetch.ts'
-import type { Reach } from '../finding/reach.ts'
 import type { Hearer, Messenger } from '../net/messenger.ts'
-import { type Stretch, stretchesOf } from './stretches.ts'
+import { BLOCK_BYTES } from '../torrent/begun.ts'
+import type { Failures } from './failures.ts'
+import { FileError, Reader, type ReaderOptions, type ServerError } from './reader.ts'
+import { stretchesOf } from './stretches.ts'
 
-/** In one range: large enough that the way to and fro does not matter. */
-const RANGE_MOST_BYTES = 4 * 1024 * 1024
 /** Blocks that may wait: 16 MiB. */
 const REQUESTS_MOST = 1000
-/** A server that says nothing for so long is given up. */
-const SILENT_MS = 30_000
-const ZEROS = Buffer.alloc(64 * 1024)
+const KEEP_ALIVE = Buffer.alloc(4)
 const IGNORED: PeerMessages = {
   ...{ short: () => {}, long: () => {}, blockBegins: () => {}, blockBytes: () => true, blockEnds: () => {} },
 }
 
-export type WebSeedOptions = {
-  readonly url: string
-  readonly contents: Contents
-  readonly reach: Reach
-  /** Connections that are kept, by protocol. */
-  readonly agents: Readonly<Record<string, Agent>>
-}
-
-/** Why it cannot go on; it may say when it can. */
-export type Failure = { readonly reason: string; readonly retryAfterSeconds: number | null }
+/** The host of a URL without brackets, as peer addresses are written. */
+export const addressOf = (url: string): string => new URL(url).hostname.replace(/^\[(.*)\]$/, '$1')
 
 type Block = {
   readonly piece: number
@@ -50,15 +35,6 @@ type Block = {
   readonly length: number
   /** It has to be refused then (BEP 6). */
   cancelled: boolean
-}
-
-class Wrong extends Error {
-  readonly retryAfterSeconds: number | null
-
-  constructor(reason: string, retryAfterSeconds: number | null = null) {
-    super(reason)
-    this.retryAfterSeconds = retryAfterSeconds
-  }
 }
 
 export class WebSeed implements Messenger {
@@ -70,41 +46,48 @@ export class WebSeed implements Messenger {
   readonly waitingBytes = 0
   hears: Hearer = { bytes: () => {}, closed: () => {} }
   /** Null: it was closed by the torrent. */
-  failure: Failure | null = null
+  failure: ServerError | null = null
   /** Told once, when it is closed. */
   ended: () => void = () => {}
   /** Blocks' bytes that came. */
   receivedBytes = 0
-  private readonly o: WebSeedOptions
-  private readonly closing = new AbortController()
+  private readonly o: ReaderOptions
+  private readonly failures: Failures
+  private readonly reader: Reader
+  private closed = false
   private readonly asked: Block[] = []
   private fetching = false
   private readonly decoder: PeerDecoder
-  /** Of the block that is on its way, how much has come. */
-  private done = 0
-  private readonly head = Buffer.alloc(BLOCK_HEAD_BYTES)
+  /** The `piece` message that is being assembled. */
+  private readonly message = Buffer.alloc(BLOCK_HEAD_BYTES + BLOCK_BYTES)
   private paused: PromiseWithResolvers<void> | null = null
 
-  constructor(options: WebSeedOptions) {
-    const { hostname, protocol } = new URL(options.url)
+  constructor(options: ReaderOptions, failures: Failures) {
     this.o = options
-    this.address = hostname.replace(/^\[(.*)\]$/, '$1')
-    this.encrypted = protocol === 'https:'
+    this.failures = failures
+    this.reader = new Reader(options)
+    this.address = addressOf(options.url)
+    this.encrypted = new URL(options.url).protocol === 'https:'
     this.decoder = new PeerDecoder({ ...IGNORED, short: (...said) => this.told(...said) }, null)
   }
 
-  /** What it says after the handshakes: it has everything and gives to everybody. */
-  begin(): void {
-    if (this.closing.signal.aborted) return
-    const said = Buffer.alloc(2 * SHORT_MOST_BYTES)
-    const end = encodeShort(said, encodeShort(said, 0, MESSAGE.haveAll), MESSAGE.unchoke)
-    this.hears.bytes(said, 0, end)
+  /** Sends `have all` and the extension handshake. */
+  introduce(): void {
+    this.say(MESSAGE.haveAll)
     const extended = encodeExtendedHandshake({
       ...{ client: 'web seed', name: '', requestsMost: REQUESTS_MOST, uploadOnly: true },
       ...{ metadata: 0, pex: 0, port: 0, yourAddress: null, metadataBytes: 0 },
     })
-    const message = Buffer.from(encodeLong(MESSAGE.extended, extended))
-    this.hears.bytes(message, 0, message.length)
+    this.hand(Buffer.from(encodeLong(MESSAGE.extended, extended)))
+  }
+
+  unchoke(): void {
+    this.say(MESSAGE.unchoke)
+  }
+
+  /** Keeps the session open while no block arrives. The reader has its own timeout. */
+  keepAlive(): void {
+    if (this.paused === null) this.hand(KEEP_ALIVE)
   }
 
   handshake(infoHash: Uint8Array, peerId: Uint8Array): Handshake {
@@ -130,7 +113,7 @@ export class WebSeed implements Messenger {
       // With what else is asked for in this turn.
       setImmediate(() => void this.fetchAll())
     } else if (kind === MESSAGE.cancel) {
-      const block = this.asked.find((one) => one.piece === piece && one.begin === begin)
+      const block = this.asked.find((one) => one.piece === piece && one.begin === begin && !one.cancelled)
       if (block !== undefined) block.cancelled = true
     }
   }
@@ -145,122 +128,62 @@ export class WebSeed implements Messenger {
   }
 
   close(): void {
-    if (this.closing.signal.aborted) return
-    this.closing.abort()
+    if (this.closed) return
+    this.closed = true
+    this.reader.close()
     this.resume()
-    this.hears.closed(this.failure?.reason ?? 'closed')
+    this.hears.closed(this.failure?.message ?? 'closed')
     this.ended()
   }
 
   // What the server says.
 
   private async fetchAll(): Promise<void> {
-    try {
-      while (this.asked.length > 0 && !this.closing.signal.aborted) {
-        const [first] = this.asked
-        if (first!.cancelled) await this.refuse(this.asked.shift()!)
-        else await this.fetchRun(this.nextRun())
-      }
-      this.fetching = false
-    } catch (error) {
-      // The torrent has closed it, perhaps since its bytes were wrong.
-      if (this.closing.signal.aborted) return
-      const retryAfterSeconds = error instanceof Wrong ? error.retryAfterSeconds : null
-      this.failure = { reason: reasonOf(error as Error), retryAfterSeconds }
-      this.close()
+    while (this.asked.length > 0 && !this.closed) {
+      const { piece, begin, length, cancelled } = this.asked.shift()!
+      const fetched =
+        !cancelled && this.failures.isAvailable(piece) && (await this.fetch(piece, begin, length))
+      while (this.paused !== null) await this.paused.promise
+      if (fetched) this.hand(this.message.subarray(0, BLOCK_HEAD_BYTES + length))
+      else this.say(MESSAGE.reject, piece, begin, length)
     }
+    this.fetching = false
   }
 
-  private async refuse({ piece, begin, length }: Block): Promise<void> {
+  /** Assembles a block in `message`. Resolves with false if that fails. */
+  private async fetch(piece: number, begin: number, length: number): Promise<boolean> {
+    const { contents } = this.o
+    encodeBlockHead(this.message, 0, piece, begin, length)
+    const block = this.message.subarray(BLOCK_HEAD_BYTES).fill(0)
+    for (const stretch of stretchesOf(contents, piece * contents.pieceLengthBytes + begin, length))
+      try {
+        await this.reader.read(stretch, block)
+        this.failures.delivered(stretch.file, stretch.fromBytes + stretch.lengthBytes)
+      } catch (error) {
+        if (!this.closed) this.fail(stretch.file, error as FileError | ServerError)
+        return false
+      }
+    this.receivedBytes += length
+    return true
+  }
+
+  private fail(file: number, error: FileError | ServerError): void {
+    if (error instanceof FileError) {
+      this.failures.requestFailed(file, error.fromBytes, error.message, performance.now())
+      return
+    }
+    this.failure = error
+    this.close()
+    // The file may be the cause, so the next session requests the other files first.
+    this.failures.requestFailed(file, 0, null, performance.now())
+  }
+
+  private say(kind: number, piece = 0, begin = 0, length = 0): void {
     const message = Buffer.alloc(SHORT_MOST_BYTES)
-    await this.hand(message.subarray(0, encodeShort(message, 0, MESSAGE.reject, piece, begin, length)))
+    this.hand(message.subarray(0, encodeShort(message, 0, kind, piece, begin, length)))
   }
 
-  private offsetOf({ piece, begin }: Block): number {
-    return piece * this.o.contents.pieceLengthBytes + begin
-  }
-
-  /** Takes blocks that follow each other out of the queue. */
-  private nextRun(): Block[] {
-    const run = [this.asked.shift()!]
-    let end = this.offsetOf(run[0]!) + run[0]!.length
-    const most = end + RANGE_MOST_BYTES
-    for (let next = this.asked[0]; next !== undefined; next = this.asked[0]) {
-      if (next.cancelled || end >= most || this.offsetOf(next) !== end) break
-      this.asked.shift()
-      end += next.length
-      run.push(next)
-    }
-    return run
-  }
-
-  private async fetchRun(run: Block[]): Promise<void> {
-    const { url, contents } = this.o
-    const lengthBytes = run.reduce((sum, { length }) => sum + length, 0)
-    for (const stretch of stretchesOf(url, contents, this.offsetOf(run[0]!), lengthBytes))
-      if (stretch.url !== null) await this.fetch(stretch.url, stretch, run)
-      else
-        for (let left = stretch.lengthBytes; left > 0; left -= ZEROS.length)
-          await this.take(ZEROS.subarray(0, left), run)
-  }
-
-  private async fetch(url: string, { fromBytes, lengthBytes }: Stretch, run: Block[]): Promise<void> {
-    const silent = new AbortController()
-    const timer = setTimeout(() => silent.abort(), SILENT_MS)
-    const signal = AbortSignal.any([this.closing.signal, silent.signal])
-    const { reach, agents } = this.o
-    const last = fromBytes + lengthBytes - 1
-    const headers = { range: `bytes=${fromBytes}-${last}`, 'accept-encoding': 'identity' }
-    try {
-      const { answer } = await open(url, { reach, agents, headers, signal })
-      const { statusCode = 0 } = answer
-      const whole = statusCode === 200 && fromBytes === 0
-      const said = answer.headers['content-range'] ?? ''
-      if (!whole && (statusCode !== 206 || !said.startsWith(`bytes ${fromBytes}-${last}/`))) {
-        answer.destroy()
-        const what = statusCode === 200 ? 'sends whole files instead of ranges' : `answers ${statusCode}`
-        throw new Wrong(`${this.address} ${what}`, retryAfter(answer))
-      }
-      let left = lengthBytes
-      for await (const chunk of answer as AsyncIterable<Buffer>) {
-        timer.refresh()
-        if (chunk.length > left && !whole) throw new Wrong(`${this.address} sends more than its range`)
-        await this.take(chunk.subarray(0, left), run)
-        left -= Math.min(left, chunk.length)
-        if (left === 0 && whole) break
-      }
-      if (left > 0) throw new Wrong(`${this.address} ends its answer too soon`)
-    } catch (error) {
-      if (silent.signal.aborted) throw new Wrong(`${this.address} is silent`)
-      throw error
-    } finally {
-      clearTimeout(timer)
-    }
-  }
-
-  /** The next bytes of the run, as blocks. */
-  private async take(bytes: Buffer, run: Block[]): Promise<void> {
-    for (let at = 0; at < bytes.length; ) {
-      const { piece, begin, length } = run[0]!
-      if (this.done === 0) {
-        encodeBlockHead(this.head, 0, piece, begin, length)
-        await this.hand(this.head)
-      }
-      const part = bytes.subarray(at, at + length - this.done)
-      await this.hand(part)
-      at += part.length
-      this.done += part.length
-      this.receivedBytes += part.length
-      if (this.done < length) continue
-      this.done = 0
-      run.shift()
-    }
-  }
-
-  /** Once the torrent has room for it. */
-  private async hand(bytes: Buffer): Promise<void> {
-    while (this.paused !== null) await this.paused.promise
-    this.closing.signal.throwIfAborted()
-    this.hears.bytes(bytes, 0, bytes.length)
+  private hand(message: Buffer): void {
+    if (!this.closed) this.hears.bytes(message, 0, message.length)
   }
 }

@@ -1,4 +1,4 @@
-// A torrent without peers comes from web servers, real ones; who errs is waited for, who lies is left alone.
+// A torrent without peers comes from web servers, real ones; a file that fails does not stop the others.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -8,6 +8,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
 import { encode } from '@skep/wire/bencode.ts'
 import { type Contents, readContents } from '@skep/wire/contents.ts'
 import { Random } from '../../testing/random.ts'
@@ -61,7 +62,12 @@ async function serve(t: TestContext, host: string, answer: Answer): Promise<stri
 
 type Download = { readonly run: TorrentRun; readonly complete: Promise<void>; readonly folder: string }
 
-async function download(t: TestContext, urls: readonly string[], named = urls): Promise<Download> {
+async function download(
+  t: TestContext,
+  urls: readonly string[],
+  named = urls,
+  wanted: number[] | null = null,
+): Promise<Download> {
   const folder = await mkdtemp(join(tmpdir(), 'skep-web-seeds-'))
   const disk = new Disk({ memoryBytes: 4 * 1024 * 1024 })
   const peers = await openPeers({ disk, listenHost: '127.0.0.1', listenPort: 0 })
@@ -74,8 +80,10 @@ async function download(t: TestContext, urls: readonly string[], named = urls): 
   const { promise, resolve } = Promise.withResolvers<void>()
   const run = await peers.open({
     ...{ infoHashes: [what.infoHashV1!], contents: what, folder, on: { complete: resolve } },
+    wanted,
     webSeeds: { urls, reach: newReach(named), userAgent: 'Skep/1' },
   })
+  run.webSeeds!.tick(performance.now())
   return { run, complete: promise, folder }
 }
 
@@ -89,7 +97,7 @@ test('files come by ranges from a server that knows nothing of torrents', async 
   await isWhole(await download(t, [await serve(t, '127.0.0.1', honest)]))
 })
 
-test('a server that sends other bytes is banned, and the other one gives all', async (t) => {
+test('wrong pieces of one server are reported and come from the other', async (t) => {
   let lies = 0
   const lying = await serve(t, 'localhost', (request, response) => {
     const { end } = response
@@ -101,7 +109,7 @@ test('a server that sends other bytes is banned, and the other one gives all', a
   const got = await download(t, [lying, await serve(t, '127.0.0.1', honest)])
   await isWhole(got)
   assert.ok(lies > 0)
-  assert.equal(got.run.torrent.counts.banned, 1)
+  assert.match(got.run.webSeeds!.view[0]!.failedFiles[0]!.problem, /fails the hash check/)
 })
 
 test('a server in trouble is asked again later, not at once', async (t) => {
@@ -112,7 +120,6 @@ test('a server in trouble is asked again later, not at once', async (t) => {
   })
   const got = await download(t, [url])
   const seeds = got.run.webSeeds!
-  seeds.tick(performance.now())
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
   assert.equal(seeds.view[0]!.problem, '127.0.0.1 answers 503')
   seeds.tick(performance.now() + 50_000)
@@ -131,7 +138,6 @@ test('a server that goes on after its range is not heard any further', async (t)
   })
   const { run } = await download(t, [url])
   const seeds = run.webSeeds!
-  seeds.tick(performance.now())
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
   assert.equal(seeds.view[0]!.problem, '127.0.0.1 sends more than its range')
 })
@@ -140,7 +146,105 @@ test('a torrent cannot make us ask this machine', async (t) => {
   const url = await serve(t, '127.0.0.1', () => assert.fail('it was asked'))
   const { run } = await download(t, [url], [])
   const seeds = run.webSeeds!
-  seeds.tick(performance.now())
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
   assert.match(seeds.view[0]!.problem!, /is a loopback address, which only the user may name/)
+})
+
+/** Waits until the torrent has `count` pieces and no request is outstanding. */
+async function settled({ torrent }: TorrentRun, count: number): Promise<void> {
+  while (torrent.havePieces < count || [...torrent.peers.values()].some(({ asked }) => asked > 0))
+    await setTimeout(5)
+  assert.equal(torrent.havePieces, count)
+}
+
+const PIECES = Math.ceil(DATA.length / PIECE_BYTES)
+const isSmall = ({ url }: IncomingMessage): boolean => url!.includes('/sub/')
+
+for (const [what, answer, problem] of [
+  ['missing', (_, response) => response.writeHead(404).end(), /^HTTP status 404$/],
+  ['a server error', (_, response) => response.writeHead(500).end(), /^HTTP status 500$/],
+  ['too short', (_, response) => response.end('sorry'), /has 5 bytes instead of 100/],
+  ['changed', (_, response) => response.end(Buffer.alloc(100)), /piece 6, which it shares .* hash check/],
+] as [string, Answer, RegExp][])
+  test(`a file that is ${what} is reported once, and all other pieces arrive`, async (t) => {
+    let requests = 0
+    const url = await serve(t, '127.0.0.1', (request, response) => {
+      requests += Number(isSmall(request))
+      ;(isSmall(request) ? answer : honest)(request, response)
+    })
+    const { run } = await download(t, [url])
+    await settled(run, PIECES - 1)
+    while (run.webSeeds!.view[0]!.failedFilesCount === 0) await setTimeout(5)
+    const [seed] = run.webSeeds!.view
+    assert.match(seed!.failedFiles.find(({ path }) => path === 'sub/zwölf.bin')!.problem, problem)
+    assert.deepEqual([seed!.problem, run.torrent.counts.banned], [null, 0])
+    assert.ok(requests <= 2, `${requests} requests`)
+  })
+
+test('a missing file is retried after its backoff', async (t) => {
+  let missing = true
+  const url = await serve(t, '127.0.0.1', (request, response) =>
+    missing && isSmall(request) ? response.writeHead(404).end() : honest(request, response),
+  )
+  const got = await download(t, [url])
+  await settled(got.run, PIECES - 1)
+  missing = false
+  got.run.webSeeds!.tick(performance.now() + 11_000)
+  await isWhole(got)
+  assert.equal(got.run.webSeeds!.view[0]!.failedFilesCount, 0)
+})
+
+test('a file that breaks the connection does not block the other files', async (t) => {
+  const url = await serve(t, '127.0.0.1', (request, response) =>
+    isSmall(request) ? response.destroy() : honest(request, response),
+  )
+  const { run } = await download(t, [url])
+  while (run.webSeeds!.view[0]!.problem === null) await setTimeout(5)
+  run.webSeeds!.tick(performance.now() + 11_000)
+  await settled(run, PIECES - 1)
+})
+
+test('each file takes one request, with a User-Agent', async (t) => {
+  const requests: unknown[] = []
+  const url = await serve(t, '127.0.0.1', (request, response) => {
+    requests.push([request.headers.range, request.headers['user-agent']])
+    honest(request, response)
+  })
+  await isWhole(await download(t, [url]))
+  assert.deepEqual(
+    requests,
+    FILES.map(({ length }) => [`bytes=0-${length - 1}`, 'Skep/1']),
+  )
+})
+
+test('a server that ignores Range sends each file once, also if its start is not needed', async (t) => {
+  for (const wanted of [null, [0, 0, 2]]) {
+    const requested: number[] = []
+    const url = await serve(t, '127.0.0.1', ({ url }, response) => {
+      const file = PATHS.findIndex((path) => decodeURIComponent(url!).endsWith(path.join('/')))
+      requested.push(file)
+      response.end(FILES[file])
+    })
+    const { complete, folder } = await download(t, [url], [url], wanted)
+    await complete
+    assert.ok((await readFile(join(folder, 'album/last'))).equals(FILES[2]!))
+    assert.deepEqual(requested, [0, 1, 2])
+  }
+})
+
+test('shortened ranges and responses that break off are continued', async (t) => {
+  let requests = 0
+  const url = await serve(t, '127.0.0.1', (request, response) => {
+    const [from, last] = request.headers.range!.slice('bytes='.length).split('-').map(Number) as [
+      number,
+      number,
+    ]
+    if (last - from > 200_000 && requests++ % 2 === 0)
+      request.headers.range = `bytes=${from}-${from + 99_999}`
+    else if (last - from > 200_000)
+      response.end = ((bytes: Buffer) =>
+        response.write(bytes.subarray(0, 100_000), () => response.socket!.end())) as never
+    honest(request, response)
+  })
+  await isWhole(await download(t, [url]))
 })

@@ -30,6 +30,31 @@ const arrives: Scenario = {
   },
 }
 
+const pasted: Scenario = {
+  name: 'several pasted links are added, and failures of a link and of a web seed are shown',
+  async play(world) {
+    const there = await world.agent('there')
+    // The other agent's control port stands in for a web server without the file.
+    const here = await world.agent('here', ['--tracker', there.control])
+    await published(there, 'film.bin')
+    await there.tell('export', 'film.bin', join(there.folder, 'film.torrent'))
+    const { infoHash } = JSON.parse(await here.tell('add', '--json', join(there.folder, 'film.torrent')))
+    const page = await world.page(here, PHONE)
+    await page.getByRole('link', { name: 'Add' }).click()
+    const field = page.getByLabel(/Magnet link/)
+    await field.fill(
+      `${'1'.repeat(40)}\nmagnet:?dn=broken\nmagnet:?xt=urn:btih:${infoHash}&ws=${there.control}/gone.bin`,
+    )
+    await page.getByRole('button', { name: 'Download' }).click()
+    await page.getByText(/Added 2 of 3.*magnet:\?dn=broken/s).waitFor()
+    if ((await field.inputValue()) !== 'magnet:?dn=broken') throw new Error('the invalid link is not kept')
+    await page.evaluate(`location.hash = '#/torrent/${infoHash}/trackers'`)
+    await page.getByText('1 file failed').waitFor()
+    await page.getByText('HTTP status 404').waitFor()
+    return '2 of 3 added'
+  },
+}
+
 const tunnel: Scenario = {
   name: 'without the agent the last state is shown, and what was tapped takes effect once it is back',
   async play(world) {
@@ -199,6 +224,7 @@ export const SCENARIOS: readonly Scenario[] = [
   relayed,
   replicaStopped,
   arrives,
+  pasted,
   devices,
   another,
   tunnel,

@@ -1,0 +1,127 @@
+// The files that one web seed fails to deliver, and the pieces that it is therefore not asked for. A failed
+// request is retried with backoff. A piece that failed the hash check is not requested again.
+
+import { type Contents, pieceBytes } from '@skep/wire/contents.ts'
+import { stretchesOf } from './stretches.ts'
+
+/** After this many wrong pieces inside one file, the rest of the file is not requested either. */
+const MAX_WRONG_PIECES = 4
+const MIN_BACKOFF_MS = 10_000
+const MAX_BACKOFF_MS = 3_600_000
+
+/** The wait in milliseconds after a failure that follows `earlier` others. */
+export const backoffMs = (earlier: number): number => Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** earlier)
+
+type Pieces = { readonly first: number; readonly last: number }
+
+type FailedRequest = {
+  /** Null: the server failed as a whole, and the file is only postponed. */
+  readonly problem: string | null
+  readonly attempts: number
+  readonly retryMs: number
+  /** The offset in the file from which it is unavailable. */
+  readonly fromBytes: number
+  /** Null while the file is being retried. */
+  blocked: Pieces | null
+}
+
+export class Failures {
+  private readonly contents: Contents
+  private readonly onChange: (piece: number, available: boolean) => void
+  /** For each unavailable piece, the number of failures that block it. */
+  private readonly blocks = new Map<number, number>()
+  private readonly requests = new Map<number, FailedRequest>()
+  /** By file: the last wrong piece, whether other files share it, and the count of unshared ones. */
+  private readonly wrong = new Map<number, { piece: number; shared: boolean; count: number }>()
+
+  constructor(contents: Contents, onChange: (piece: number, available: boolean) => void) {
+    this.contents = contents
+    this.onChange = onChange
+  }
+
+  isAvailable(piece: number): boolean {
+    return !this.blocks.has(piece)
+  }
+
+  unavailable(): Iterable<number> {
+    return this.blocks.keys()
+  }
+
+  /** The file cannot be fetched from `fromBytes` on. `problem` is null if the whole server failed. */
+  requestFailed(file: number, fromBytes: number, problem: string | null, nowMs: number): void {
+    const { offsetBytes, lengthBytes } = this.contents.files[file]!
+    const before = this.requests.get(file)
+    const attempts = before?.attempts ?? 0
+    const blocked = {
+      first: this.pieceAt(offsetBytes + fromBytes),
+      last: this.pieceAt(offsetBytes + lengthBytes - 1),
+    }
+    const retryMs = problem === null ? nowMs : nowMs + backoffMs(attempts)
+    this.requests.set(file, { problem, attempts: attempts + 1, retryMs, fromBytes, blocked })
+    this.count(blocked, 1)
+    if (before?.blocked) this.count(before.blocked, -1)
+  }
+
+  /** The server has sent bytes of the file up to the offset `toBytes`. */
+  delivered(file: number, toBytes: number): void {
+    const request = this.requests.get(file)
+    if (request?.blocked === null && toBytes > request.fromBytes) this.requests.delete(file)
+  }
+
+  /** Makes the files available again whose backoff is over. */
+  retry(nowMs: number): void {
+    for (const request of this.requests.values()) {
+      const { blocked, retryMs } = request
+      if (blocked === null || nowMs < retryMs) continue
+      request.blocked = null
+      this.count(blocked, -1)
+    }
+  }
+
+  wrongPiece(piece: number): void {
+    const { contents } = this
+    const stretches = [
+      ...stretchesOf(contents, piece * contents.pieceLengthBytes, pieceBytes(contents, piece)),
+    ]
+    const shared = stretches.length > 1
+    this.count({ first: piece, last: piece }, 1)
+    for (const { file } of stretches) {
+      const before = this.wrong.get(file)
+      if (shared && before !== undefined) continue
+      const count = (before?.count ?? 0) + Number(!shared)
+      this.wrong.set(file, { piece, shared, count })
+      if (count !== MAX_WRONG_PIECES) continue
+      // The first and last pieces can still be right, and the neighboring files need them.
+      const { offsetBytes, lengthBytes } = contents.files[file]!
+      this.count(
+        { first: this.pieceAt(offsetBytes) + 1, last: this.pieceAt(offsetBytes + lengthBytes - 1) - 1 },
+        1,
+      )
+    }
+  }
+
+  /** A description of each file's failure, by file index. */
+  problems(): Map<number, string> {
+    const problems = new Map<number, string>()
+    for (const [file, { piece, shared }] of this.wrong)
+      problems.set(
+        file,
+        `piece ${piece}${shared ? ', which it shares with other files,' : ''} fails the hash check`,
+      )
+    for (const [file, { problem }] of this.requests) if (problem !== null) problems.set(file, problem)
+    return problems
+  }
+
+  private pieceAt(offsetBytes: number): number {
+    return Math.floor(offsetBytes / this.contents.pieceLengthBytes)
+  }
+
+  private count({ first, last }: Pieces, by: 1 | -1): void {
+    for (let piece = first; piece <= last; piece++) {
+      const count = (this.blocks.get(piece) ?? 0) + by
+      if (count === 0) this.blocks.delete(piece)
+      else this.blocks.set(piece, count)
+      if (count === Number(by === 1)) this.onChange(piece, count === 0)
+    }
+  }
+}

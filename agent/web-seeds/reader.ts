@@ -1,0 +1,241 @@
+// Reads files from a web seed (BEP 19). A response covers far more than the block that is read and stays
+// open, so that consecutive reads share one HTTP request. This also works if the server ignores `Range`.
+
+import type { Agent, IncomingMessage } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Contents } from '@skep/wire/contents.ts'
+import { open, reasonOf, retryAfter } from '../finding/fetch.ts'
+import type { Reach } from '../finding/reach.ts'
+import type { Allowance } from '../net/rate.ts'
+import { type Stretch, urlOf } from './stretches.ts'
+
+const MIB = 1024 * 1024
+/** The range length grows while responses are read to their end, and shrinks when one is abandoned. */
+const FIRST_RANGE_BYTES = 16 * MIB
+const MIN_RANGE_BYTES = MIB
+const MAX_RANGE_BYTES = 1024 * MIB
+/** Discarding a gap up to this size is cheaper than a new connection. */
+const MAX_GAP_BYTES = 256 * 1024
+/** A response that ends early is continued at once if it has delivered this much. */
+const MIN_PROGRESS_BYTES = 16 * 1024
+const TIMEOUT_MS = 30_000
+/** Request Timeout, Too Many Requests, Service Unavailable: these are about the server, not about a file. */
+const SERVER_STATUSES = [408, 429, 503]
+
+export type ReaderOptions = {
+  readonly url: string
+  readonly contents: Contents
+  readonly reach: Reach
+  readonly userAgent: string
+  /** Connection pools by protocol. */
+  readonly agents: Readonly<Record<string, Agent>>
+  /** The download limit. The reader spends it on the bytes that it discards. */
+  readonly allowance: Allowance
+  /** Whether the piece will probably be read. A range ends before the first piece that will not. */
+  readonly needs: (piece: number) => boolean
+  /** Called when the server sends a whole file instead of a range. */
+  readonly onRangeIgnored: () => void
+}
+
+/** The server works, but does not have the file from the offset `fromBytes` on. */
+export class FileError extends Error {
+  readonly fromBytes: number
+
+  constructor(message: string, fromBytes = 0) {
+    super(message)
+    this.fromBytes = fromBytes
+  }
+}
+
+/** The server as a whole has failed. */
+export class ServerError extends Error {
+  readonly retryAfterSeconds: number | null
+
+  constructor(message: string, retryAfterSeconds: number | null = null) {
+    super(message)
+    this.retryAfterSeconds = retryAfterSeconds
+  }
+}
+
+/** An open response. Offsets are in bytes from the start of the file. */
+type Body = {
+  readonly file: number
+  readonly response: IncomingMessage
+  readonly chunks: AsyncIterator<Buffer>
+  /** Status 206; otherwise the body is the whole file. */
+  readonly partial: boolean
+  readonly end: number
+  /** The offset of `buffered`. */
+  position: number
+  buffered: Buffer
+  deliveredBytes: number
+}
+
+export class Reader {
+  private readonly o: ReaderOptions
+  private readonly host: string
+  private readonly closing = new AbortController()
+  private body: Body | null = null
+  private rangeBytes = FIRST_RANGE_BYTES
+  private timedOut = false
+
+  constructor(options: ReaderOptions) {
+    this.o = options
+    this.host = new URL(options.url).hostname
+  }
+
+  /** Copies a stretch to `into` at `stretch.atBytes`. Rejects with `FileError` or `ServerError`. */
+  async read({ file, fromBytes, lengthBytes, atBytes }: Stretch, into: Buffer): Promise<void> {
+    const end = fromBytes + lengthBytes
+    try {
+      for (let from = fromBytes; from < end; ) {
+        const body = this.reuse(file, from) ?? (await this.request(file, from, end))
+        if (body.buffered.length === 0 && !(await this.fill(body))) continue
+        const skipped = Math.min(from - body.position, body.buffered.length)
+        const length = Math.min(body.buffered.length - skipped, end - from, body.end - from)
+        body.buffered.copy(into, atBytes + from - fromBytes, skipped, skipped + length)
+        body.buffered = body.buffered.subarray(skipped + length)
+        body.position += skipped + length
+        body.deliveredBytes += length
+        from += length
+        if (skipped > 0) await this.throttle(skipped)
+        if (body.position === body.end) await this.finish(body)
+      }
+    } catch (error) {
+      this.drop()
+      if (this.timedOut) throw new ServerError(`${this.host} sent nothing for ${TIMEOUT_MS / 1000} s`)
+      throw error instanceof FileError || error instanceof ServerError
+        ? error
+        : new ServerError(reasonOf(error as Error))
+    }
+  }
+
+  close(): void {
+    this.closing.abort()
+    this.drop()
+  }
+
+  private drop(): void {
+    this.body?.response.destroy()
+    this.body = null
+  }
+
+  /** The open response, if it is the best way to reach that offset. Otherwise it is closed. */
+  private reuse(file: number, from: number): Body | null {
+    const { body } = this
+    if (body === null) return null
+    const ahead = body.file === file && from >= body.position && from < body.end
+    if (ahead && (!body.partial || from - body.position <= MAX_GAP_BYTES + body.buffered.length)) return body
+    this.rangeBytes = Math.max(MIN_RANGE_BYTES, this.rangeBytes / 4)
+    this.drop()
+    return null
+  }
+
+  /** Requests the bytes from `from` to `minEnd`, and as many of the following ones as are needed. */
+  private async request(file: number, from: number, minEnd: number): Promise<Body> {
+    const { url, contents, reach, agents, userAgent } = this.o
+    const size = contents.files[file]!.lengthBytes
+    const wantedEnd = Math.max(minEnd, this.rangeEnd(file, from))
+    const headers = {
+      range: `bytes=${from}-${wantedEnd - 1}`,
+      'accept-encoding': 'identity',
+      'user-agent': userAgent,
+    }
+    // A signal for each request: listeners on the reader's own signal would pile up.
+    const signal = AbortSignal.any([this.closing.signal])
+    const { answer: response } = await this.inTime(
+      open(urlOf(url, contents, file), { reach, agents, headers, signal }),
+    )
+    const range = rangeOf(response, from, size, this.host)
+    if (range instanceof Error) {
+      response.destroy()
+      throw range
+    }
+    const partial = response.statusCode === 206
+    if (!partial && range.end === size && wantedEnd - from < size) this.o.onRangeIgnored()
+    const chunks = response[Symbol.asyncIterator]()
+    this.body = { file, response, chunks, partial, ...range, buffered: Buffer.alloc(0), deliveredBytes: 0 }
+    return this.body
+  }
+
+  private rangeEnd(file: number, from: number): number {
+    const { pieceLengthBytes, files } = this.o.contents
+    const { offsetBytes, lengthBytes } = files[file]!
+    const limit = offsetBytes + Math.min(lengthBytes, from + this.rangeBytes)
+    let piece = Math.floor((offsetBytes + from) / pieceLengthBytes) + 1
+    while (piece * pieceLengthBytes < limit && this.o.needs(piece)) piece++
+    return Math.min(lengthBytes, piece * pieceLengthBytes - offsetBytes)
+  }
+
+  /** Reads the next chunk. Resolves with false if the response broke off and a new request can continue. */
+  private async fill(body: Body): Promise<boolean> {
+    const next = await this.inTime(body.chunks.next()).catch(() => null)
+    if (next !== null && !next.done) {
+      body.buffered = next.value
+      return true
+    }
+    this.closing.signal.throwIfAborted()
+    if (next !== null && !body.partial)
+      throw tooShort(body.position, this.o.contents.files[body.file]!.lengthBytes)
+    if (body.deliveredBytes < MIN_PROGRESS_BYTES)
+      throw new ServerError(`${this.host} ends its response too soon`)
+    this.drop()
+    return false
+  }
+
+  /** Reads the end of a response, so that its connection can be used again. */
+  private async finish(body: Body): Promise<void> {
+    const next =
+      body.buffered.length > 0 ? { done: false } : await this.inTime(body.chunks.next()).catch(() => null)
+    if (next?.done === false && body.partial) throw new ServerError(`${this.host} sends more than its range`)
+    if (body.deliveredBytes >= this.rangeBytes)
+      this.rangeBytes = Math.min(MAX_RANGE_BYTES, 4 * this.rangeBytes)
+    this.drop()
+  }
+
+  private async throttle(bytes: number): Promise<void> {
+    const { allowance } = this.o
+    allowance.spend(bytes)
+    const waitMs = allowance.waitMs(performance.now())
+    if (waitMs > 0) await sleep(waitMs, null, { signal: this.closing.signal })
+  }
+
+  /** Closes the reader if `step` takes too long. */
+  private async inTime<T>(step: Promise<T>): Promise<T> {
+    const timer = setTimeout(() => {
+      this.timedOut = true
+      this.close()
+    }, TIMEOUT_MS)
+    try {
+      return await step
+    } finally {
+      clearTimeout(timer)
+    }
+  }
+}
+
+const tooShort = (length: number, size: number): FileError =>
+  new FileError(`the server's file has ${length} bytes instead of ${size}`, length)
+
+/** The part of a file of `size` bytes that a response carries, or why it has no byte at the offset `from`. */
+function rangeOf(
+  response: IncomingMessage,
+  from: number,
+  size: number,
+  host: string,
+): Pick<Body, 'position' | 'end'> | Error {
+  const { statusCode = 0, headers } = response
+  if (SERVER_STATUSES.includes(statusCode))
+    return new ServerError(`${host} answers ${statusCode}`, retryAfter(response))
+  if (statusCode === 200) {
+    const length = Number(headers['content-length'] ?? size)
+    return length <= from ? tooShort(length, size) : { position: 0, end: Math.min(length, size) }
+  }
+  // RFC 9110, section 14.4.
+  const [, first, last, total] =
+    /^bytes[ =](?:(\d+)-(\d+)|\*)\/(\d+|\*)$/i.exec(headers['content-range'] ?? '') ?? []
+  if (Number(total) <= from) return tooShort(Number(total), size)
+  if (statusCode !== 206) return new FileError(`HTTP status ${statusCode}`, statusCode === 416 ? from : 0)
+  if (Number(first) <= from && from <= Number(last)) return { position: Number(first), end: Number(last) + 1 }
+  return new FileError('the response does not contain the requested range')
+}
