@@ -65,3 +65,9 @@ test('peers heard of come in both families, with who seeds, and not more than a 
   assert.equal(decodePex(encode({ added: many }))?.length, 50)
   assert.deepEqual(decodePex(encode({ added: new Uint8Array(7) })), [])
 })
+
+test('a metadata size of up to 32 MiB is accepted', () => {
+  const sizeOf = (size: number) =>
+    decodeExtendedHandshake(Buffer.from(`d13:metadata_sizei${size}ee`))!.metadataBytes
+  assert.deepEqual([2 ** 25, 2 ** 25 + 1].map(sizeOf), [2 ** 25, 0])
+})

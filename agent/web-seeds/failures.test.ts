@@ -1,0 +1,36 @@
+// Which pieces a web seed loses when its files fail.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { encode } from '@skep/wire/bencode.ts'
+import { readTorrent } from '../sources.ts'
+import { Failures } from './failures.ts'
+
+const PIECE = 16_384
+/** File 1 starts inside piece 0 and ends inside piece 10. */
+const files = [100, 10 * PIECE, 100].map((length, i) => ({ length, path: [String(i)] }))
+const info = { files, name: 'a', 'piece length': PIECE, pieces: new Uint8Array(20 * 11) }
+const { contents } = readTorrent(encode({ info })).file!
+const blocked = (failures: Failures): number[] => [...failures.unavailable()].sort((a, b) => a - b)
+
+test('four wrong pieces end a file for good, except for the pieces that its neighbors need', () => {
+  const failures = new Failures(contents, () => {})
+  for (const piece of [1, 2, 3]) failures.wrongPiece(piece)
+  assert.deepEqual(blocked(failures), [1, 2, 3])
+  failures.wrongPiece(4)
+  failures.retry(Number.POSITIVE_INFINITY)
+  assert.deepEqual(blocked(failures), [1, 2, 3, 4, 5, 6, 7, 8, 9])
+})
+
+test('the backoff doubles, and a shared piece stays blocked while one of its files fails', () => {
+  const failures = new Failures(contents, () => {})
+  failures.requestFailed(2, 0, 'gone', 0)
+  failures.retry(10_000)
+  failures.requestFailed(2, 0, 'gone', 10_000)
+  failures.requestFailed(1, 9 * PIECE, 'short', 10_000)
+  assert.deepEqual(blocked(failures), [9, 10])
+  failures.retry(29_999)
+  assert.deepEqual(blocked(failures), [10])
+  failures.retry(30_000)
+  assert.deepEqual(blocked(failures), [])
+})
