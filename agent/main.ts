@@ -42,6 +42,10 @@ export async function runAgent(args: string[]): Promise<number> {
   // Downloads are for whoever the user lets read them; what is the agent's own is private by its modes.
   process.umask(usersUmask)
   const log = openLogger({ level: config.logLevel, format: config.logFormat, name: config.name ?? 'agent' })
+  // A bug in the background work for one torrent must not stop all the others at every start.
+  process.on('unhandledRejection', (err) =>
+    log.error({ err }, 'a background task failed; please report this bug'),
+  )
   const signals = catchSignals()
   const isDefault = (key: keyof typeof config): boolean => sources.get(key) === 'default'
   try {

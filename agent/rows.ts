@@ -3,6 +3,7 @@
 
 import type { Contents } from '@skep/wire/contents.ts'
 import type { FileRow, PeerRow, PieceMap, TorrentRow, TorrentState, TrackerRow } from '@skep/wire/control.ts'
+import { displayName } from '@skep/wire/magnet.ts'
 import type { TrackerView } from './finding/trackers/trackers.ts'
 import type { Kept } from './kept.ts'
 import type { PeerConnection } from './net/peer-connection.ts'
@@ -78,7 +79,8 @@ export function torrentRow(facts: Facts): TorrentRow {
   const here = !known ? Number(kept.completedAt !== null) : sizeBytes === 0 ? 1 : 1 - left / sizeBytes
   const heard = swarm.filter((tracker) => tracker.state === 'working')
   return {
-    ...{ infoHash: kept.infoHash, name: kept.name, state, sizeBytes, downloadedBytes, uploadedBytes },
+    name: displayName(kept.name),
+    ...{ infoHash: kept.infoHash, state, sizeBytes, downloadedBytes, uploadedBytes },
     problem: failure ?? run?.torrent.diskFault ?? null,
     progress: state === 'checking' ? checked : here,
     downBytesPerSecond: Math.round(down),

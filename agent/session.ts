@@ -14,7 +14,7 @@ import { readWhole, writeWhole } from './files.ts'
 import { type Kept, NOTHING_SAID, withTrackers, withWebSeeds } from './kept.ts'
 import { STOPS } from './refusals.ts'
 import type { Shared, Ways } from './shared.ts'
-import { type Found, readTorrent } from './sources.ts'
+import { type Found, readTorrent, STORED_LIMITS } from './sources.ts'
 import type { LimitsSet } from './wishes.ts'
 
 /** Whether the alternative limits hold is looked at so often, where they have a schedule. Milliseconds. */
@@ -91,7 +91,11 @@ export class Session {
       try {
         this.entries.set(
           kept.infoHash,
-          new Entry(kept, bytes === null ? null : readTorrent(bytes).file!.contents, this.shared),
+          new Entry(
+            kept,
+            bytes === null ? null : readTorrent(bytes, STORED_LIMITS).file!.contents,
+            this.shared,
+          ),
         )
       } catch (error) {
         log.error({ torrent: kept.name, why: (error as Error).message }, 'a torrent cannot be read')

@@ -3,10 +3,11 @@
 
 import { shareableUrl } from '@skep/wire/announce-url.ts'
 import { type Bencode, decodeMembers, encode } from '@skep/wire/bencode.ts'
-import { type Contents, METAINFO_LIMITS, sizeOf } from '@skep/wire/contents.ts'
+import { type Contents, sizeOf } from '@skep/wire/contents.ts'
 import type { Exported } from '@skep/wire/control.ts'
 import { magnetLink } from '@skep/wire/magnet.ts'
 import type { Kept } from './kept.ts'
+import { STORED_LIMITS } from './sources.ts'
 
 const TRACKER_FIELDS = ['announce', 'announce-list']
 /** The top-level fields that describe the content. All others can contain a passkey. */
@@ -35,7 +36,7 @@ export type Sharing = Pick<Exported, 'magnet' | 'ticketsLeftOut' | 'fieldsLeftOu
  * - A private torrent, or one that lost a tracker URL, also loses its web seeds, comment and unknown fields.
  */
 export function share({ bytes, contents, tiers, isOwn }: Original, withPasskeys: boolean): Sharing {
-  const decoded = decodeMembers(bytes, METAINFO_LIMITS)
+  const decoded = decodeMembers(bytes, STORED_LIMITS)
   if (!decoded.ok) throw new RangeError(decoded.reason)
   const shared = (url: string): string | null =>
     withPasskeys ? url : contents.private ? null : shareableUrl(url)

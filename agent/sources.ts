@@ -5,10 +5,10 @@ import { createHash } from 'node:crypto'
 import { isIP } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import { encode } from '@skep/wire/bencode.ts'
-import type { Contents, Hash } from '@skep/wire/contents.ts'
+import { type Contents, type Hash, METAINFO_LIMITS } from '@skep/wire/contents.ts'
 import type { Command } from '@skep/wire/control.ts'
 import { magnetLink, readMagnet } from '@skep/wire/magnet.ts'
-import { type Metainfo, readMetainfo } from '@skep/wire/metainfo.ts'
+import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/metainfo.ts'
 import { Refusal } from './control/refusal.ts'
 import { fetchWithin } from './finding/fetch.ts'
 import { mayTellOf, type Reach } from './finding/reach.ts'
@@ -17,7 +17,16 @@ import type { Candidate } from './torrent/events.ts'
 
 export const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
 
-const FILE_MOST_BYTES = 32 * 1024 * 1024
+/**
+ * For the agent's own copies of .torrent files. Metadata from peers can reach `METAINFO_LIMITS` by itself,
+ * and is stored with the trackers and piece layers around it.
+ */
+export const STORED_LIMITS = {
+  depth: METAINFO_LIMITS.depth + 1,
+  bytes: Infinity,
+  values: Infinity,
+  lenient: true,
+}
 const FETCH_MS = 30_000
 const MAX_EXACT_SOURCES = 8
 const MIN_RETRY_MS = 30_000
@@ -59,7 +68,12 @@ type FetchOptions = { readonly reach: Reach; readonly userAgent: string; readonl
 /** Downloads a .torrent file, or follows a redirect to a magnet link. Rejects with `Refusal`. */
 async function fetchSource(url: string, { userAgent, ...options }: FetchOptions): Promise<Found> {
   const headers = { 'user-agent': userAgent }
-  const got = await fetchWithin(url, { ...options, headers, bytesMost: FILE_MOST_BYTES, timeoutMs: FETCH_MS })
+  const got = await fetchWithin(url, {
+    ...options,
+    headers,
+    bytesMost: METAINFO_LIMITS.bytes,
+    timeoutMs: FETCH_MS,
+  })
   if (!got.ok && got.magnet !== undefined)
     return readLink(withAllowedPeers(got.magnet.link, got.magnet.address))
   if (!got.ok) throw new Refusal('impossible', `cannot download the .torrent file: ${got.reason}`)
@@ -152,9 +166,13 @@ export function torrentOf(
 }
 
 /** Throws `Refusal`. */
-export function readTorrent(bytes: Uint8Array): Found {
-  const read = readMetainfo(bytes, hash)
-  if (!read.ok) throw new Refusal('malformed', `invalid .torrent file: ${read.reason}`)
+export function readTorrent(bytes: Uint8Array, limits = METAINFO_LIMITS): Found {
+  const read = readMetainfo(bytes, hash, limits)
+  if (!read.ok) {
+    const link = readMagnetStub(bytes)
+    if (link !== null) return readLink(link)
+    throw new Refusal('malformed', `invalid .torrent file: ${read.reason}`)
+  }
   const { infoHashV1, infoHashV2, name, tiers, webSeeds } = read.metainfo
   const file = { bytes, contents: read.metainfo }
   return { infoHashV1, infoHashV2, name, tiers, webSeeds, link: null, file }

@@ -2,6 +2,7 @@
 // it is not of that shape. Refuses: to know of commands.
 
 import * as v from 'valibot'
+import { parseIPv4, parseIPv6 } from './ip.ts'
 
 /** Torrents that one command may name. */
 const TORRENTS_MOST = 100_000
@@ -24,6 +25,14 @@ export const peer = v.pipe(
   v.string(),
   v.maxLength(64),
   v.regex(/^(\[[0-9a-f:.]+\]|[0-9.]+):\d{1,5}$/i, 'a peer is ADDRESS:PORT, an IPv6 address in brackets'),
+  v.check(
+    (value) => {
+      const [, ipv6, ipv4 = '', port] = /^(?:\[(.*)\]|(.*)):(\d+)$/.exec(value) ?? []
+      const address = ipv6 === undefined ? parseIPv4(ipv4) : parseIPv6(ipv6)
+      return address !== null && Number(port) >= 1 && Number(port) <= 65_535
+    },
+    ({ input }) => `${input} needs a valid IP address and a port from 1 to 65535`,
+  ),
 )
 /** What people sort their torrents by. */
 const label = v.pipe(

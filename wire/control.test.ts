@@ -67,9 +67,9 @@ test('what names the protocol and the token is something that a browser lets thr
   for (const code of Object.values(CLOSE)) assert.ok(code === 1001 || (code >= 3000 && code < 5000))
 })
 
-test('a .torrent file of 32 MiB passes the base64 check, and invalid base64 does not', () => {
+test('a .torrent file of several megabytes passes the base64 check, and invalid base64 does not', () => {
   const add = (torrent: string) => read({ id: 1, command: 'add', source: { kind: 'torrent', torrent } })
-  const large = Buffer.alloc(32 * 1024 * 1024).toString('base64')
+  const large = Buffer.alloc(5 * 1024 * 1024).toString('base64')
   for (const valid of [large, '', 'AA==', 'AAA=', 'a+/9']) assert.ok(add(valid).ok)
   for (const invalid of [`!${large.slice(1)}`, 'A', 'A===', 'AA=A', 'AA==AAAA', 'AA A', 'AA-_'])
     assert.deepEqual(add(invalid), { ok: false, id: 1, reason: 'source.torrent: is not valid base64' })

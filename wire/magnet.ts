@@ -46,6 +46,11 @@ const NOTHING = {
 }
 const XT_FORMATS = 'urn:btih: with 40 hex or 32 base32 characters, or urn:btmh:1220 with 64 hex characters'
 
+const MAX_DISPLAY_NAME = 1024
+
+/** A torrent's name as links and lists carry it: at most 1,024 characters. */
+export const displayName = (name: string): string => name.slice(0, MAX_DISPLAY_NAME).toWellFormed()
+
 /** What is not said is left out. */
 export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & Partial<Magnet>): string {
   const { infoHashV1, infoHashV2, name, sizeBytes, trackers, peers, webSeeds, exactSources, files } = {
@@ -56,7 +61,7 @@ export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & P
     ...(infoHashV1 === null ? [] : [`xt=urn:btih:${infoHashV1.toHex()}`]),
     // A multihash: SHA-256, 32 bytes.
     ...(infoHashV2 === null ? [] : [`xt=urn:btmh:1220${infoHashV2.toHex()}`]),
-    ...(name === '' ? [] : [`dn=${encodeURIComponent(name.toWellFormed())}`]),
+    ...(name === '' ? [] : [`dn=${encodeURIComponent(displayName(name))}`]),
     ...(sizeBytes === null ? [] : [`xl=${sizeBytes}`]),
     ...trackers.map((url) => `tr=${encodeURIComponent(url.toWellFormed())}`),
     ...webSeeds.map((url) => `ws=${encodeURIComponent(url.toWellFormed())}`),

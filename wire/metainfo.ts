@@ -5,6 +5,7 @@ import { type Bencode, decodeMembers, describeError, latin1, type Member } from 
 import { type Contents, contentsOf, type Hash, METAINFO_LIMITS, sizeOf } from './contents.ts'
 import { encodingOf, invalid, isDictionary, isList, Refused, utf8Of } from './file-names.ts'
 import { INFO_HASH_BYTES } from './info-hash.ts'
+import { magnetLink, readMagnet } from './magnet.ts'
 
 export type Metainfo = Contents & {
   /** Of all files together, without padding. */
@@ -33,8 +34,8 @@ const URLS_MOST = 256
 const URL_MOST_BYTES = 4096
 
 /** Never throws, whatever the bytes are; what it returns has views into them. */
-export function readMetainfo(bytes: Uint8Array, hash: Hash): ReadMetainfo {
-  const decoded = decodeMembers(bytes, METAINFO_LIMITS)
+export function readMetainfo(bytes: Uint8Array, hash: Hash, limits = METAINFO_LIMITS): ReadMetainfo {
+  const decoded = decodeMembers(bytes, limits)
   if (!decoded.ok) return { ok: false, reason: describeError(decoded) }
   try {
     return { ok: true, metainfo: read(decoded.value, hash) }
@@ -42,6 +43,30 @@ export function readMetainfo(bytes: Uint8Array, hash: Hash): ReadMetainfo {
     if (error instanceof Refused) return { ok: false, reason: error.message }
     throw error
   }
+}
+
+/**
+ * The magnet link in a .torrent file that stands in for one: `magnet-uri` (read by libtorrent) or
+ * `magnet-info` (written by Transmission). Null for any other file. `x.pe` peers are dropped, because the
+ * user has not seen the link.
+ */
+export function readMagnetStub(bytes: Uint8Array): string | null {
+  const decoded = decodeMembers(bytes, METAINFO_LIMITS)
+  if (!decoded.ok || decoded.value.has('info')) return null
+  const member = (key: string): Bencode | undefined => decoded.value.get(key)?.value
+  const uri = readMagnet(utf8Of(member('magnet-uri')) ?? '')
+  if (uri.ok) return magnetLink({ ...uri.magnet, peers: [] })
+  const stub = member('magnet-info')
+  if (!isDictionary(stub)) return null
+  const infoHashV1 = stub.get('info_hash')
+  if (!(infoHashV1 instanceof Uint8Array) || infoHashV1.length !== INFO_HASH_BYTES) return null
+  return magnetLink({
+    infoHashV1,
+    infoHashV2: null,
+    name: utf8Of(stub.get('display-name')) ?? '',
+    trackers: tiersOf(member('announce-list'), member('announce')).flat(),
+    webSeeds: webSeedsOf(member('url-list')),
+  })
 }
 
 /**
@@ -106,7 +131,9 @@ const nodesOf = (list: Bencode | undefined): Metainfo['nodes'] =>
   (isList(list) ? list : []).slice(0, URLS_MOST).flatMap((node) => {
     const [name, port] = isList(node) ? node : []
     const host = name === undefined ? undefined : urlOf(name)?.replace(/^\[(.*)\]$/, '$1')
-    return host && typeof port === 'number' && port > 0 && port <= 65_535 ? [{ host, port }] : []
+    return host && typeof port === 'number' && Number.isInteger(port) && port > 0 && port <= 65_535
+      ? [{ host, port }]
+      : []
   })
 
 const layersOf = (said: Bencode | undefined): ReadonlyMap<string, Uint8Array> =>

@@ -89,10 +89,12 @@ export class Page implements Follower {
 
   /** Never throws: a bug in parsing a command or in sending its reply closes only this connection. */
   hear(text: string): void {
-    this.handle(text).catch((error: unknown) => {
-      this.o.bug(error, 'message')
-      this.o.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the log of the agent')
-    })
+    this.handle(text).catch((error: unknown) => this.abort(error, 'message'))
+  }
+
+  private abort(error: unknown, operation: string): void {
+    this.o.bug(error, operation)
+    this.o.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the log of the agent')
   }
 
   private async handle(text: string): Promise<void> {
@@ -212,7 +214,16 @@ export class Page implements Follower {
     const watched: Watched = { infoHash, parts, files: [], told: new Map(), timer: undefined }
     this.watched = watched
     this.look(watched)
-    watched.timer = setInterval(() => this.look(watched), sparing ? SPARING_MS : WATCH_MS)
+    watched.timer = setInterval(
+      () => {
+        try {
+          this.look(watched)
+        } catch (error) {
+          this.abort(error, 'watch')
+        }
+      },
+      sparing ? SPARING_MS : WATCH_MS,
+    )
   }
 
   /** Tells what is otherwise than a second ago. */

@@ -89,7 +89,8 @@ export async function open(first: string, limits: Asking): Promise<Headed> {
   let url = URL.parse(first)
   for (let redirects = 0; ; redirects++) {
     if (url === null || !/^https?:$/.test(url.protocol)) throw new Failed('no URL of http:// or https://')
-    const place = placeOf(url.href)!
+    const place = placeOf(url.href)
+    if (place === null) throw new Failed('the URL has no valid host and port')
     const resolved = await limits.reach.resolve(place)
     if (!resolved.ok) throw new Failed(resolved.reason)
     const { family } = limits

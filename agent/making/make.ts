@@ -72,6 +72,8 @@ async function make(making: Making): Promise<Made> {
   const fault = faultOfPieceLength(pieceLengthBytes, sizeBytes)
   if (fault !== null) throw new Unfit(fault)
   const name = making.name || basename(path)
+  if (/^\.\.?$|\0/.test(name))
+    throw new Unfit(`${JSON.stringify(name)} is not a file name: choose another one`)
   if (name.includes('/')) throw new Unfit(`the name ${JSON.stringify(name)} contains "/": choose another one`)
   if (version === 'v1') for (const file of sources.files) checkPortable([name, ...file.path])
   const layout = new Layout(layOut(sources, name, pieceLengthBytes, version))

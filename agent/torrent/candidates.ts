@@ -79,7 +79,8 @@ export class Candidates {
 
   /** `teller`: the peer that says so. False: it is not remembered, by rule or for want of room. */
   add({ address, port }: Candidate, source: Source, seeder = false, teller: PeerNumber = 0): boolean {
-    if (port === 0 || this.banned.has(address)) return false
+    // Earlier versions stored pinned peers with any port of five digits.
+    if (port === 0 || port > 65_535 || this.banned.has(address)) return false
     if (!mayUse(source, this.isPrivate)) return false
     const before = this.known.get(keyOf(address, port))
     if (before !== undefined) {

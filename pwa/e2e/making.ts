@@ -2,6 +2,8 @@
 
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Page } from 'playwright-core'
+import { encode } from '../../wire/bencode.ts'
 import { fits } from './heard.ts'
 import { PHONE, published, type Scenario, type World } from './world.ts'
 
@@ -112,5 +114,34 @@ export const handed: Scenario = {
     }`)
     await page.getByText('One .torrent file').waitFor()
     return 'a link and a file'
+  },
+}
+
+/** Uploads a .torrent file above the limit, which must be rejected by name, and then one of 4 MB. */
+export async function uploadLarge(page: Page, folder: string): Promise<void> {
+  const count = 200_000
+  const info = {
+    name: 'large.iso',
+    length: count * 2 ** 14,
+    'piece length': 2 ** 14,
+    pieces: new Uint8Array(count * 20),
+  }
+  const upload = async (name: string, bytes: Uint8Array): Promise<void> => {
+    writeFileSync(join(folder, name), bytes)
+    await page.locator('form.add input[type=file]').setInputFiles(join(folder, name))
+  }
+  await page.getByRole('link', { name: 'Add' }).click()
+  await upload('film.mkv', new Uint8Array(32 * 2 ** 20 + 1))
+  await page.getByRole('alert').getByText('film.mkv: A .torrent file can be at most 32 MiB').waitFor()
+  await upload('large.torrent', encode({ info }))
+  await page.getByRole('heading', { name: 'large.iso' }).waitFor()
+}
+
+export const large: Scenario = {
+  name: 'a large .torrent file is uploaded, and one above the limit is rejected',
+  async play(world: World) {
+    const agent = await world.agent('large')
+    await uploadLarge(await world.page(agent, PHONE), agent.downloads)
+    return 'large.iso'
   },
 }

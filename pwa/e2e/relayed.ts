@@ -3,6 +3,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { startCluster } from './cluster.ts'
+import { uploadLarge } from './making.ts'
 import { type Agent, PHONE, type Scenario } from './world.ts'
 
 /** More than one stretch of it. */
@@ -30,6 +31,10 @@ export const relayed: Scenario = {
     // By the address that a QR code has, at another replica than the one that the agents have dialled.
     await page.goto((await offerOf(home!)).relayed.replace(`:${first}/`, `:${second}/`))
     await page.getByText('one.bin').waitFor()
+    await uploadLarge(page, home!.downloads)
+    await page.evaluate(() => {
+      location.hash = '#/'
+    })
     // By the code alone: first a wrong one.
     await page.getByRole('link', { name: 'Settings' }).click()
     const { code } = await offerOf(work!)

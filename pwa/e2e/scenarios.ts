@@ -6,7 +6,7 @@ import { until } from '../../e2e/processes.ts'
 import { leaderKilled, trackerPage } from './cluster.ts'
 import { everyScreenIsHeard, fits } from './heard.ts'
 import { handedOut, launched, shared } from './installed.ts'
-import { handed, made, moved, slowed } from './making.ts'
+import { handed, large, made, moved, slowed } from './making.ts'
 import { clusterTells, notified, saved, sorted } from './notices.ts'
 import { relayed } from './relayed.ts'
 import { replicaStopped } from './setup.ts'
@@ -229,6 +229,7 @@ export const SCENARIOS: readonly Scenario[] = [
   another,
   tunnel,
   made,
+  large,
   slowed,
   moved,
   handed,

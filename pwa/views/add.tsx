@@ -13,6 +13,9 @@ import { Switch } from '../parts/switch.tsx'
 import { words } from '../preferences.ts'
 import '../styles/screens.css'
 
+/** The agent's limit for a .torrent file. */
+const MAX_TORRENT_MIB = 32
+
 export function Add({ given }: { given: string }) {
   const waiting = files.value
   const w = words.value
@@ -116,6 +119,8 @@ function Pick({ take }: { take: (files: Iterable<File>) => unknown }) {
 }
 
 async function torrentOf(file: File): Promise<Source> {
+  // The agent would close the connection, and the outbox would send the command again forever.
+  if (file.size > MAX_TORRENT_MIB * 2 ** 20) throw new Error(words.value.torrentTooLarge(MAX_TORRENT_MIB))
   const bytes = new Uint8Array(await file.arrayBuffer())
   let text = ''
   for (let at = 0; at < bytes.length; at += 8192)

@@ -6,6 +6,7 @@ export const en = {
   settings: 'Settings',
   add: 'Add',
   addTorrent: 'Add a torrent',
+  torrentTooLarge: (mib: number) => `A .torrent file can be at most ${mib} MiB.`,
   addedSome: (count: number, all: number) => `Added ${count} of ${all}. Not added:`,
   magnetOrUrl: 'Magnet link, info-hash or address of a .torrent file',
   chooseFile: 'Choose a .torrent file',

@@ -8,6 +8,7 @@ export const es: Words = {
   settings: 'Ajustes',
   add: 'Añadir',
   addTorrent: 'Añadir un torrent',
+  torrentTooLarge: (mib: number) => `Un archivo .torrent puede ocupar como máximo ${mib} MiB.`,
   addedSome: (count: number, all: number) => `Añadidos ${count} de ${all}. Sin añadir:`,
   magnetOrUrl: 'Enlace magnet, info-hash o dirección de un archivo .torrent',
   chooseFile: 'Elegir un archivo .torrent',

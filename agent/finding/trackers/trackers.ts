@@ -208,7 +208,10 @@ class Torrent implements TorrentTrackers {
     this.gone = gone
     const { hosts } = shared.ways
     const known = {
-      same: (a: string, b: string) => hosts.same(placeOf(a)!.host, placeOf(b)!.host),
+      same: (a: string, b: string) => {
+        const [first, second] = [placeOf(a), placeOf(b)]
+        return first !== null && second !== null && hosts.same(first.host, second.host)
+      },
       silent: (url: string) => hosts.isSilent(shown(url)),
     }
     this.lists = [0, 1].map(() => new Tiers(options.private, Math.random, known))

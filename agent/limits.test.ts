@@ -1,0 +1,167 @@
+// A whole agent with input at its limits, past them, and in irregular forms: it responds and keeps running.
+
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { dirname, join, sep } from 'node:path'
+import { createInterface } from 'node:readline'
+import { test } from 'node:test'
+import { type Encodable, encode } from '@skep/wire/bencode.ts'
+import { METAINFO_LIMITS } from '@skep/wire/contents.ts'
+import { readMagnet } from '@skep/wire/magnet.ts'
+import type { Ask, Link } from './client/link.ts'
+import { namesOf } from './disk/names.ts'
+import { hash, readTorrent } from './sources.ts'
+import { agent, folder, seeding, until } from './whole.case.ts'
+
+const DATA = Buffer.from('hello')
+const INFO = { name: 'a', length: DATA.length, 'piece length': 16_384, pieces: hash('sha1', DATA) }
+
+const add = (link: Link, bytes: Uint8Array) =>
+  link.ask({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() } })
+const exported = async (link: Link, torrent: string): Promise<Buffer> =>
+  Buffer.from((await link.ask({ command: 'export', torrent })).torrent, 'base64')
+const nested = (depth: number): Encodable => (depth === 0 ? 0 : [nested(depth - 1)])
+
+test('a .torrent file of 32 MiB is added and exported; one more byte is rejected', async (t) => {
+  const { link } = await agent(await folder(t))
+  const withComment = (length: number) => encode({ info: INFO, comment: new Uint8Array(length) })
+  // The length prefix of the comment grows from one digit to eight.
+  const length = METAINFO_LIMITS.bytes - withComment(0).length - 7
+  const bytes = withComment(length)
+  assert.equal(bytes.length, 32 * 1024 * 1024)
+  assert.ok((await exported(link, (await add(link, bytes)).infoHash)).equals(bytes))
+  await assert.rejects(add(link, withComment(length + 1)), /has 33554433 bytes; the limit is 33554432/)
+})
+
+test('metadata at the limits survives a restart, although its .torrent file exceeds them', async (t) => {
+  const home = await folder(t)
+  const info = encode({ ...INFO, extra: nested(METAINFO_LIMITS.depth - 1) })
+  const infoHash = hash('sha1', info).toHex()
+  const first = await agent(home)
+  await first.link.ask({
+    command: 'add',
+    source: { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${infoHash}` },
+  })
+  await first.stop()
+  // As the agent stores metadata from peers.
+  const stored = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e')])
+  await writeFile(join(home, `data/torrents/${infoHash}.torrent`), stored)
+  assert.ok((await exported((await agent(home)).link, infoHash)).equals(stored))
+})
+
+test('lists and texts in commands are accepted at their limits, and rejected by name one past them', async (t) => {
+  const { link } = await agent(await folder(t))
+  const { infoHash: torrent } = await add(link, encode({ info: INFO }))
+  await until(link, ({ state }) => state === 'downloading')
+  const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${'a'.repeat(40)}&dn=` } as const
+  const paused = { command: 'add', source, start: 'paused' } as const
+  const many = <T>(length: number, item: (n: number) => T): T[] => Array.from({ length }, (_, n) => item(n))
+  const peer = (n: number): string => `127.0.0.1:${n + 1}`
+  const limits: readonly (readonly [field: string, max: number, (n: number) => Ask])[] = [
+    ['peers.0', 65_535, (n) => ({ command: 'add-peers', torrent, peers: [`127.0.0.1:${n}`] })],
+    ['peers.0', 255, (n) => ({ command: 'add-peers', torrent, peers: [`127.0.0.${n}:1`] })],
+    ['peers', 100, (n) => ({ command: 'add-peers', torrent, peers: many(n, peer) })],
+    [
+      'source.magnet',
+      65_536,
+      (n) => ({ ...paused, source: { ...source, magnet: source.magnet.padEnd(n, 'x') } }),
+    ],
+    ['trackers', 100, (n) => ({ ...paused, trackers: many(n, String) })],
+    ['trackers.0', 4096, (n) => ({ ...paused, trackers: ['x'.repeat(n)] })],
+    ['labels', 20, (n) => ({ ...paused, labels: many(n, String) })],
+    ['labels.0', 50, (n) => ({ ...paused, labels: ['x'.repeat(n)] })],
+    ['up', Number.MAX_SAFE_INTEGER, (up) => ({ command: 'limit', up })],
+  ]
+  for (const [field, max, command] of limits) {
+    await link.ask(command(max))
+    await assert.rejects(link.ask(command(max + 1)), ({ message }: Error) => message.startsWith(`${field}: `))
+  }
+})
+
+test('a very long name is shortened in the list and in the magnet link', async (t) => {
+  const { link } = await agent(await folder(t))
+  const { infoHash: torrent } = await add(link, encode({ info: { ...INFO, name: 'é'.repeat(100_000) } }))
+  assert.equal((await link.ask({ command: 'list' })).torrents[0]!.name, 'é'.repeat(1024))
+  assert.ok(readMagnet((await link.ask({ command: 'export', torrent })).magnet).ok)
+})
+
+test('an invalid tracker URL after a valid one is shown as failing', async (t) => {
+  const { link } = await agent(await folder(t))
+  const tiers = [['udp://127.0.0.1:9'], ['tracker.example:80/announce']]
+  const { infoHash: torrent } = await add(link, encode({ info: INFO, 'announce-list': tiers }))
+  const { state } = await until(link, ({ state }) => state !== 'checking')
+  const { trackers } = await link.ask({ command: 'show', torrent, parts: ['trackers'] })
+  assert.equal(state, 'downloading')
+  assert.match(trackers![1]!.problem!, /does not start with udp/)
+})
+
+test('publish rejects names that the parser tolerates in the torrents of others', async (t) => {
+  const home = await folder(t)
+  const { link } = await agent(home)
+  const path = join(home, 'files/a')
+  await writeFile(path, DATA)
+  for (const name of ['.', '..', 'a\0b', 'a/b'])
+    await assert.rejects(
+      link.ask({ command: 'publish', path, name, version: 'hybrid' }),
+      /choose another one/,
+    )
+})
+
+test('a URL with port 0 is rejected with the reason', async (t) => {
+  const { link } = await agent(await folder(t))
+  const source = { kind: 'url', url: 'http://127.0.0.1:0/a.torrent' } as const
+  await assert.rejects(link.ask({ command: 'add', source }), /no valid host and port/)
+})
+
+test('an irregular torrent is downloaded inside its folder, and keeps its info-hash over a restart', async (t) => {
+  const [here, there] = [await folder(t), await folder(t)]
+  const files = [{ length: DATA.length, path: ['', '..', 'a'] }]
+  const info = encode({ ...INFO, name: '../AC/DC', length: undefined, files })
+  const bytes = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e\r\n')])
+  const path = join('files', ...namesOf(readTorrent(bytes).file!.contents)[0]!)
+  assert.equal(path.split(sep).length, 4)
+  await mkdir(dirname(join(here, path)), { recursive: true })
+  await writeFile(join(here, path), DATA)
+  const seeder = await agent(here)
+  const { infoHash: torrent } = await add(seeder.link, bytes)
+  assert.equal(torrent, hash('sha1', info).toHex())
+  await until(seeder.link, seeding)
+
+  const first = await agent(there)
+  await add(first.link, bytes)
+  await until(first.link, ({ state }) => state === 'downloading')
+  await first.link.ask({ command: 'add-peers', torrent, peers: [seeder.peer] })
+  await until(first.link, seeding)
+  assert.deepEqual(await readFile(join(there, path)), DATA)
+  await first.stop()
+  const { link } = await agent(there)
+  await until(link, seeding)
+  assert.equal(readTorrent(await exported(link, torrent)).infoHashV1!.toHex(), torrent)
+})
+
+test('a .torrent file that holds only a magnet link is added as that link', async (t) => {
+  const { link } = await agent(await folder(t))
+  const [a, b] = [new Uint8Array(20).fill(1), new Uint8Array(20).fill(2)]
+  const withPeer = encode({ 'magnet-uri': `magnet:?xt=urn:btih:${a.toHex()}&dn=a&x.pe=10.0.0.1:1` })
+  assert.deepEqual(await add(link, withPeer), { infoHash: a.toHex(), name: 'a', known: false })
+  assert.doesNotMatch(readTorrent(withPeer).link!, /x\.pe/)
+  const stub = encode({ 'magnet-info': { info_hash: b, 'display-name': 'b' } })
+  assert.deepEqual(await add(link, stub), { infoHash: b.toHex(), name: 'b', known: false })
+})
+
+test('a rejected background promise is logged, and does not end the process', async (t) => {
+  const home = await folder(t)
+  const inject = `data:text/javascript,process.stdin.once('data', () => Promise.reject(new Error('injected')))`
+  const skep = join(import.meta.dirname, '../skep.ts')
+  const flags = '--dht=off --lsd=off --listen-host=127.0.0.1 --listen-port=0 --control-port=0'.split(' ')
+  const child = spawn(process.execPath, ['--import', inject, skep, 'agent', ...flags], { cwd: home })
+  t.after(() => child.kill('SIGKILL'))
+  let log = ''
+  for await (const line of createInterface({ input: child.stdout })) {
+    log += line
+    if (line.includes('"ready"')) child.stdin.end('\n')
+    if (line.includes('a background task failed')) child.kill('SIGTERM')
+  }
+  assert.match(log, /injected.*"stopped"/)
+})
