@@ -13,6 +13,9 @@ export type LinkEnds = {
 
 /** As much of a WebSocket as is needed here. */
 export type Socket = {
+  /** Either number changes while a long message is in transit. */
+  readonly bufferedAmount?: number
+  readonly recordsReceived?: number
   readonly readyState: number
   onmessage: ((message: { readonly data: unknown }) => void) | null
   onclose: ((end: { readonly code: number; readonly reason: string }) => void) | null
@@ -42,6 +45,7 @@ export class Link {
   private timer = 0
   private retryMs = RETRY_LEAST_MS
   private knocked = false
+  private lastProgress: number | undefined
   private ended = false
 
   constructor(dial: () => Socket, ends: LinkEnds) {
@@ -100,9 +104,19 @@ export class Link {
     this.timer = window.setTimeout(() => this.silent(), SILENCE_MS)
   }
 
+  private progress(): number | undefined {
+    return this.socket?.recordsReceived ?? this.socket?.bufferedAmount
+  }
+
   private silent(): void {
+    // A large .torrent file can take minutes, and a reconnect would start it over.
+    if (this.knocked && this.progress() !== this.lastProgress) {
+      this.listen()
+      return
+    }
     if (!this.knocked && this.send({ id: KNOCK, command: 'settings' })) {
       this.knocked = true
+      this.lastProgress = this.progress()
       this.timer = window.setTimeout(() => this.silent(), SILENCE_MS)
       return
     }

@@ -49,6 +49,7 @@ function byCode(code: string): Calling {
 
 class Relayed implements Socket {
   readyState: number = WebSocket.CONNECTING
+  recordsReceived = 0
   onmessage: Socket['onmessage'] = null
   onclose: Socket['onclose'] = null
   private readonly way: WebSocket
@@ -69,6 +70,7 @@ class Relayed implements Socket {
     way.onopen = () => way.send(Uint8Array.from(message))
     way.onmessage = ({ data }) => {
       const bytes = new Uint8Array(data as ArrayBuffer)
+      this.recordsReceived++
       if (this.sealed !== null) return this.sealed.hear(bytes)
       clearTimeout(this.late)
       const ciphers = finish(bytes)

@@ -215,7 +215,7 @@ export class ControlServer {
     const server = code === null ? this.webSockets : this.refusing
     server.handleUpgrade(request, socket, rest, (webSocket) => {
       webSocket.on('error', () => webSocket.terminate())
-      if (code === null) this.open(webSocket, holder!)
+      if (code === null) this.open(webSocket, holder!, socket)
       else end(webSocket, code, reason)
     })
   }
@@ -233,7 +233,7 @@ export class ControlServer {
     cluster.handOn(request, socket, rest)
   }
 
-  private open(webSocket: WebSocket, holder: Holder): void {
+  private open(webSocket: WebSocket, holder: Holder, socket: Duplex): void {
     const entered = this.enter(holder, {
       send: (text: string) => {
         if (webSocket.bufferedAmount > UNREAD_MOST_BYTES) webSocket.terminate()
@@ -250,7 +250,8 @@ export class ControlServer {
       if (binary) end(webSocket, CLOSE.malformed, 'messages are text')
       else if (webSocket.readyState === webSocket.OPEN) entered.hear(String(data))
     })
-    webSocket.on('pong', () => {
+    // Any bytes count as a pong, which may be queued behind the slow upload of a large .torrent file.
+    socket.on('data', () => {
       connected.answeredPing = true
     })
     webSocket.once('close', () => {

@@ -32,9 +32,7 @@ export const relayed: Scenario = {
     await page.goto((await offerOf(home!)).relayed.replace(`:${first}/`, `:${second}/`))
     await page.getByText('one.bin').waitFor()
     await uploadLarge(page, home!.downloads)
-    await page.evaluate(() => {
-      location.hash = '#/'
-    })
+    await page.evaluate("location.hash = '#/'")
     // By the code alone: first a wrong one.
     await page.getByRole('link', { name: 'Settings' }).click()
     const { code } = await offerOf(work!)
