@@ -7,6 +7,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { dirname, join, relative } from 'node:path'
 import { kubeTools } from '../testing/tools/tools.ts'
 import { definitions } from './crd.ts'
+import { crdReference } from './crd-reference.ts'
 import { dashboard } from './dashboard.ts'
 import { manifests } from './manifests.ts'
 import { readme, valuesSchema } from './values.ts'
@@ -27,6 +28,7 @@ export function plainFiles(): Files {
     files.set(`manifests/crd/${file}`, text)
     files.set(`charts/skep/crds/${file}`, text)
   }
+  files.set('docs/reference/crd.md', crdReference(crds))
   const values = readFileSync(join(CHART, 'values.yaml'), 'utf8')
   files.set(
     'charts/skep/values.schema.json',

@@ -1,5 +1,5 @@
 // npm run screens: pictures of every screen, on a phone and on a desktop, by day and by night, of a real
-// agent that has torrents in all states; into docs/screens/. Refuses: pictures that weigh more than a clone
+// agent that has torrents in all states; into .cache/screens. Refuses: pictures that weigh more than a clone
 // should.
 
 import { mkdirSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
@@ -23,7 +23,7 @@ const MB = 1_000_000
 
 const { out, only } = parseArgs({
   options: {
-    out: { type: 'string', default: resolve(import.meta.dirname, '../../docs/screens') },
+    out: { type: 'string', default: resolve(import.meta.dirname, '../../.cache/screens') },
     only: { type: 'string', default: '' },
   },
 }).values

@@ -151,7 +151,7 @@ function list(): string {
   return [
     '| metric | kind | label | meaning |\n| --- | --- | --- | --- |',
     ...rows,
-    '\n## By ticket\n\nAt `/metrics/tickets` of the control API, with the label `ticket` ([control-api.md](control-api.md#tickets)).\n',
+    '\n## By ticket\n\nAt `/metrics/tickets` of the control API, with the label `ticket` ([private-tracker.md](../operations/private-tracker.md#transfer-statistics)).\n',
     '| metric | kind | meaning |\n| --- | --- | --- |',
     ...tickets,
     '\n## Events of the HTTP front end\n\n| event | meaning |\n| --- | --- |',

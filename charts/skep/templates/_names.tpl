@@ -40,7 +40,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 
 {{- define "skep.repository" -}}
 {{- if not .Values.image.repository -}}
-{{- fail "image.repository is empty: there is no image of Skep that everybody could pull. Build one, push it to a registry that your nodes can pull from, and name it by --set image.repository=REGISTRY/skep (docs/kubernetes/install.md, 'An image first')" -}}
+{{- fail "image.repository is empty: there is no image of Skep that everybody could pull. Build one, push it to a registry that your nodes can pull from, and name it by --set image.repository=REGISTRY/skep (docs/kubernetes/install.md, 'Build the image')" -}}
 {{- end -}}
 {{- .Values.image.repository -}}
 {{- end -}}

@@ -16,7 +16,7 @@ labels:
 {{- fail "agents announce to the cluster of this release: set cluster.create, or agents.replicas to 0" }}
 {{- end }}
 {{- if and (eq (toString $.Values.cluster.tickets) "required") (not .clientKeySecret) }}
-{{- fail "cluster.tickets is required: agents need agents.clientKeySecret, a Secret whose entry client.key is the key that `skep ctl keys add agents --json` prints (docs/kubernetes/install.md)" }}
+{{- fail "cluster.tickets is required: agents need agents.clientKeySecret, a Secret whose entry client.key is the key that `skep ctl keys add agents --json` prints (docs/kubernetes/agents.md)" }}
 {{- end }}
 {{- /* A certificate that people or cert-manager keep does not name the Service: name its URL by agents.tracker, or they ask by UDP. */ -}}
 {{- $https := and (include "skep.httpsOnly" $) (include "skep.ownAuthority" $) (not .tracker) }}

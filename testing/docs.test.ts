@@ -1,0 +1,37 @@
+// Checks the structure of the documentation. tidy.test.ts checks that linked files exist.
+
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { existsSync, readFileSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { test } from 'node:test'
+
+const ROOT = resolve(import.meta.dirname, '..')
+const pages = execFileSync('git', ['ls-files', '--cached', '--others', '--exclude-standard', '*.md'], {
+  cwd: ROOT,
+  encoding: 'utf8',
+})
+  .split('\n')
+  .filter((path) => path !== '' && existsSync(join(ROOT, path)))
+
+const readProse = (path: string): string =>
+  readFileSync(join(ROOT, path), 'utf8').replace(/^ *```[\s\S]*?^ *```/gm, '')
+
+/** Returns the anchors that GitHub generates for a page's headings. */
+const anchorsOf = (path: string): string[] =>
+  [...readProse(path).matchAll(/^#+ (.*)$/gm)].map((heading) =>
+    heading[1]!
+      .toLowerCase()
+      .replace(/[^\w -]/g, '')
+      .replaceAll(' ', '-'),
+  )
+
+test('links to sections name headings that exist', () => {
+  const broken: string[] = []
+  for (const page of pages)
+    for (const [, path, anchor] of readProse(page).matchAll(/\]\((?!https?:)([^)#\s]+\.md)?#([^)]+)\)/g)) {
+      const target = path === undefined ? page : join(dirname(page), path)
+      if (!anchorsOf(target).includes(anchor!)) broken.push(`${page} links to ${target}#${anchor}`)
+    }
+  assert.deepEqual(broken, [])
+})
