@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { mkdir, readFile, watch as watchFiles, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, watch as watchFiles, writeFile } from 'node:fs/promises'
 import { request } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -87,7 +87,7 @@ test('what one agent publishes another gets, file by file as it was wished for, 
   assert.equal(listed.torrents[0]?.state, 'checking', 'who waits for the end sees that it has begun')
   assert.equal((await until(again.link, ({ state }) => state === 'downloading')).progress < 1, true)
   await again.link.ask({ command: 'remove', torrents: [torrent], data: true })
-  assert.equal(existsSync(join(there, 'files/done/album')), false)
+  assert.deepEqual(await readdir(join(there, 'files/done/album')), ['first.mp3'], 'the edited file stays')
   assert.deepEqual((await again.link.ask({ command: 'list' })).torrents, [])
 })
 

@@ -11,6 +11,7 @@ import type { Origin } from './kept.ts'
 import { makeTorrent } from './making/make.ts'
 import type { Places } from './places.ts'
 import type { Room } from './room.ts'
+import { keptFiles } from './rows.ts'
 import { servicesOf, tellPublication } from './services.ts'
 import { AS_IT_IS, type Session } from './session.ts'
 import type { Shared } from './shared.ts'
@@ -100,8 +101,8 @@ export class Commanded implements Controlled {
         await session.resume(session.find(command.torrents))
         return null
       case 'remove':
-        await session.remove(session.find(command.torrents), command.data)
-        return null
+        if (command.adopted && !command.data) throw new Refusal('malformed', '`adopted` also needs `data`')
+        return await session.remove(session.find(command.torrents), command.data, command.adopted)
       case 'label':
         await session.label(session.find(command.torrents), command.add, command.remove)
         return null
@@ -122,7 +123,7 @@ export class Commanded implements Controlled {
       case 'browse':
         return await places.browse(command.path)
       case 'verify':
-        for (const entry of session.find(command.torrents)) entry.verify()
+        for (const entry of session.find(command.torrents)) entry.verify(command.overwrite)
         return null
       case 'prioritize':
         await session.find([command.torrent])[0]!.prioritize(command)
@@ -131,11 +132,9 @@ export class Commanded implements Controlled {
         session.find([command.torrent])[0]!.connect(command.peers.map(candidateOf))
         return null
       case 'move':
-        await session.find([command.torrent])[0]!.move(await places.inside(command.folder))
-        return null
+        return keptFiles(await session.find([command.torrent])[0]!.move(await places.inside(command.folder)))
       case 'rename':
-        await session.find([command.torrent])[0]!.rename(command.file, command.name)
-        return null
+        return keptFiles(await session.find([command.torrent])[0]!.rename(command.file, command.name))
     }
   }
 
@@ -146,12 +145,13 @@ export class Commanded implements Controlled {
     trackers = [],
     sequential,
     labels,
+    overwrite,
   }: Of<'add'>): Promise<Result> {
     const { session, places, downloadDir, reach } = this.o
     const into = await places.inside(folder ?? downloadDir)
     const found = await findSource(source, reach, this.o.shared.userAgent)
     return await session.add(found, {
-      ...{ folder: into, sequential, trackers, labels, whole: false },
+      ...{ folder: into, sequential, trackers, labels, overwrite, whole: false },
       ...{ paused: start === 'paused', untilMetadata: start === 'metadata' },
     })
   }
@@ -166,7 +166,7 @@ export class Commanded implements Controlled {
     const hybrid =
       hybridHash === undefined
         ? null
-        : await makeTorrent({ path, version: 'hybrid', hashing: shared.peers.hashing, signal })
+        : await makeTorrent({ path, version: 'hybrid', hashing: shared.peers.disk.hashing, signal })
     const version = hybrid?.ok && hybrid.metainfo.infoHashV1!.toHex() === hybridHash ? 'hybrid' : 'v1'
     return (await this.publish({ path, version, private: false, tickets: false }, () => {}, origin)).magnet
   }
@@ -184,10 +184,15 @@ export class Commanded implements Controlled {
     )
     const named = trackers.length > 0 ? trackers : shared.extraTrackers
     const path = await places.inside(command.path)
+    if (await places.boundary.containsReserved(path))
+      throw new Refusal(
+        'forbidden',
+        `cannot publish ${command.path}: it contains Skep's data directory, with its secret keys`,
+      )
     if (!existsSync(path)) throw new Refusal('unknown', `${command.path}: there is no such file or folder`)
     const made = await makeTorrent({
       ...{ path, version: command.version, private: command.private },
-      ...{ name, comment, pieceLengthBytes, progress, signal, hashing: shared.peers.hashing },
+      ...{ name, comment, pieceLengthBytes, progress, signal, hashing: shared.peers.disk.hashing },
       createdBy: `Skep ${version}`,
       createdAt: Math.floor(shared.now() / 1000),
     })
@@ -209,7 +214,11 @@ export class Commanded implements Controlled {
     // The result names the stored file, and an earlier one may contain passkeys.
     if (known) await shared.keeping.saveTorrent(infoHash, bytes)
     // Who is told of it finds it seeded.
-    await session.find([infoHash])[0]!.settle()
+    const entry = session.find([infoHash])[0]!
+    await entry.settle()
+    const { state, problem } = entry.toRow()
+    if (state === 'failed')
+      throw new Refusal('impossible', `cannot seed ${command.path} as ${infoHash}: ${problem}`)
     const beside = trackers.length > 0 ? [] : this.o.services
     tellPublication(shared, servicesOf(beside, named), made.metainfo)
     return { ...sharing, infoHash, torrent: shared.keeping.torrentPath(infoHash) }

@@ -23,7 +23,7 @@ test('a torrent whose folder is gone waits for it; one in another folder runs me
 
   const { link } = await agent(home)
   const waits = await until(link, ({ problem }) => problem !== null)
-  assert.deepEqual([waits.folder, waits.state], [gone, 'checking'])
+  assert.deepEqual([waits.folder, waits.state], [gone, 'failed'])
   assert.match(waits.problem!, /is its disk connected\?/)
   assert.equal((await until(link, seeding)).folder, join(home, 'files/there'))
   assert.equal(existsSync(gone), false)

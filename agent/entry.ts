@@ -2,24 +2,32 @@
 // announce a private torrent anywhere but at its trackers (BEP 27), and a timer of its own.
 
 import type { Contents } from '@skep/wire/contents.ts'
-import type { Command, Details, DetailsPart, FileRow, TorrentRow, TorrentState } from '@skep/wire/control.ts'
+import type {
+  Command,
+  Details,
+  DetailsPart,
+  FileRow,
+  KeptFile,
+  TorrentRow,
+  TorrentState,
+} from '@skep/wire/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/metainfo.ts'
 import type { MediaFile } from './control/agent.ts'
 import { Refusal } from './control/refusal.ts'
 import { Diary } from './diary.ts'
-import { hindrance, piecesThere, removeFiles } from './disk/moving.ts'
-import { renamedPath } from './disk/renaming.ts'
-import { makeFolder } from './files.ts'
+import { DataUnavailable } from './disk/ownership/place.ts'
+import type { Deletion } from './disk/ownership/remove.ts'
 import { hashesOf, type Kept, withFileUrls } from './kept.ts'
 import type { MagnetRun } from './magnet.ts'
 import { mediaOf } from './reading.ts'
-import { NOT_KNOWN, notMoved, RESTS } from './refusals.ts'
+import { NOT_KNOWN, RESTS, STOPS } from './refusals.ts'
 import { countsOf, fileRows, peerRows, pieceMap, torrentRow, trackerRows, unlessSame } from './rows.ts'
-import type { TorrentRun } from './run.ts'
+import type { RunEvents, TorrentRun } from './run.ts'
 import { addDhtNodes, factsOf, metBy, type Seeking, seekPeers, watchSwarm } from './seeking.ts'
 import type { Shared } from './shared.ts'
 import { type Found, fetchExactSource, filesOf, peersOf, torrentOf } from './sources.ts'
 import type { Candidate, Source } from './torrent/events.ts'
+import { fingerprintOf, type Operation, TorrentFiles } from './torrent-files.ts'
 import {
   candidateOf,
   type LimitsSet,
@@ -41,6 +49,10 @@ export class Entry {
   kept: Kept
   /** Null: only its hash is known. */
   contents: Known | null
+  /** Null until the metadata is known. */
+  files: TorrentFiles | null
+  /** The torrent was just made from its files, so the first start does not hash them again. */
+  justHashed = false
   private readonly shared: Shared
   private readonly diary: Diary
   private run: TorrentRun | null = null
@@ -51,9 +63,10 @@ export class Entry {
   private opening: AbortController | null = null
   /** Of what is hashed then, 0 to 1. */
   private checked = 0
-  /** Why its files cannot be looked at yet; null: nothing hinders it. */
-  private blocked: string | null = null
-  private readonly waits = Promise.withResolvers<void>()
+  /** The missing or changed path that caused `failure`. The torrent restarts when the path changes. */
+  private awaited: { readonly path: string; readonly fingerprint: string | null } | null = null
+  /** Another program has changed a file of the running torrent. The next `scan` restarts the torrent. */
+  private stale = false
   /** Why it cannot go on without its user; null: it can. */
   private failure: string | null = null
   /** Beside its own limit, bytes a second; null: it has not given enough yet. */
@@ -66,8 +79,8 @@ export class Entry {
   private ended = false
   /** Nothing of it is written down any more. */
   private removed = false
-  /** What is on disk is not believed when it is opened next. */
-  private anew = false
+  /** Set by `verify`: the next start hashes all files. */
+  private recheck: { readonly overwrite: boolean } | null = null
   /** To be opened even where it runs, or rests: its files are looked at, or moved. */
   private again: boolean
   /** Moved by this run when `keepCounts` last looked. */
@@ -81,6 +94,7 @@ export class Entry {
     this.shared = shared
     this.diary = new Diary(shared.now)
     this.again = contents !== null && kept.from.length > 0
+    this.files = contents === null ? null : new TorrentFiles(this, shared.peers.disk, shared.keeping)
   }
 
   /** 20 bytes each, as in handshakes: a hybrid torrent has two. */
@@ -104,17 +118,12 @@ export class Entry {
     )
   }
 
-  /** Resolves once it runs, rests, or waits for a disk: others need not wait for that. */
-  async begin(): Promise<void> {
-    await Promise.race([this.settle(), this.waits.promise])
-  }
-
   /**
    * Runs or rests, as what is kept of it says by then. Never rejects: what goes wrong is its state. Once a
    * torrent rests, nothing of it moves any more; its trackers may still hear of it.
    */
   settle(): Promise<void> {
-    if (this.ended || (this.kept.paused && !this.again)) this.opening?.abort()
+    if (this.ended) this.opening?.abort()
     this.turn = this.turn.then(async () => {
       if (this.again && this.run !== null) await this.close(this.run)
       if (this.contents === null && this.runs) this.ask()
@@ -126,47 +135,133 @@ export class Entry {
     return this.turn
   }
 
-  /** Hashes all that is on disk; `checking` from now on. Throws `Refusal` while only its hash is known. */
-  verify(): void {
+  /** Resolves once the torrent has stopped and that is stored. It interrupts a check or a move. */
+  async pause(): Promise<void> {
+    const saved = this.change({ paused: true })
+    if (!this.again) this.opening?.abort()
+    if (this.awaited !== null) this.failure = null
+    this.awaited = null
+    await Promise.all([saved, this.settle()])
+  }
+
+  /**
+   * Starts to hash all files. Missing files are downloaded again. With `overwrite`, files that differ are
+   * repaired in place. Throws `Refusal`.
+   */
+  verify(overwrite: boolean): void {
     if (this.contents === null) throw NOT_KNOWN()
-    this.anew = true
+    if (overwrite && this.kept.whole)
+      throw new Refusal(
+        'impossible',
+        `cannot overwrite the files of ${this.kept.name}: published files are read-only`,
+      )
+    this.recheck = { overwrite }
+    this.restart()
+  }
+
+  /**
+   * Checks up to `limit` files for changes by other programs, and restarts the torrent if there are any.
+   * Returns the number of checked files, which is less than `limit` when the torrent's last file was reached.
+   */
+  async scan(limit: number): Promise<number> {
+    const { run, awaited } = this
+    if (run !== null) {
+      const checked = await run.scan(limit)
+      if (this.stale && this.run === run) this.restart()
+      return checked
+    }
+    if (awaited === null) return 0
+    if ((await fingerprintOf(awaited.path)) !== awaited.fingerprint && this.awaited === awaited)
+      this.restart()
+    return 0
+  }
+
+  private restart(): void {
     this.again = true
     this.row = null
     void this.settle()
   }
 
-  /** Its files to another folder. Rejects with `Refusal`, also where only some of them are there yet. */
-  async move(folder: string): Promise<void> {
-    const { kept, contents } = this
-    if (folder === kept.folder && kept.from.length === 0) return
-    if (contents !== null) {
-      await makeFolder(folder)
-      const statePath = this.shared.keeping.statePath(kept.infoHash)
-      const hindered = await hindrance(contents, kept.folder, folder, statePath)
-      if (hindered !== null) throw new Refusal('impossible', hindered)
+  /** Moves the files to `folder`, and returns those that also stay behind. Rejects with `Refusal`. */
+  async move(folder: string): Promise<KeptFile[]> {
+    this.requireOutsidePublishDir('move')
+    if (this.files === null) {
+      await this.change({ folder })
+      return []
     }
-    // As it is by now: another move may have begun, or ended.
-    const before = [...this.kept.from, this.kept.folder]
-    await this.change({ folder, from: contents === null ? [] : before.filter((old) => old !== folder) })
-    this.again = contents !== null
-    await this.settle()
-    const failure = this.failure ?? notMoved(this.kept, folder)
-    if (failure !== null) throw new Refusal('impossible', failure)
-    this.diary.note('moved', folder)
+    if (folder === this.kept.folder && this.kept.from.length === 0 && this.opening === null) return []
+    return await this.whileClosed((files, operation) => this.moveFiles(files, folder, operation))
   }
 
-  /** One file. Rejects with `Refusal`; then it has the name that it had. */
-  async rename(file: number, name: string): Promise<void> {
-    const { kept, contents } = this
-    if (contents === null) throw NOT_KNOWN()
-    const at = shownFiles(contents)[file]
+  /** Renames one file, and returns it if it also stays under its old name. Rejects with `Refusal`. */
+  async rename(file: number, name: string): Promise<KeptFile[]> {
+    this.requireOutsidePublishDir('rename a file of')
+    if (this.contents === null) throw NOT_KNOWN()
+    const at = shownFiles(this.contents)[file]
     if (at === undefined) throw new Refusal('unknown', `there is no file ${file} in it`)
-    const path = await renamedPath(contents, kept, at, name)
-    if (path instanceof Error) throw new Refusal('impossible', path.message)
-    await this.change({ names: { ...kept.names, [at]: path } })
-    this.again = true
-    await this.settle()
-    if (this.failure !== null) throw new Refusal('impossible', this.failure)
+    const onPlanned = (path: string): Promise<void> =>
+      this.change({ names: { ...this.kept.names, [at]: path } })
+    return await this.whileClosed((files, operation) => files.rename(at, name, operation, onPlanned))
+  }
+
+  /** Throws `Refusal` for a torrent from --publish-dir, whose files the agent never changes. */
+  requireOutsidePublishDir(operation: string): void {
+    const { origin, name } = this.kept
+    if (origin === null) return
+    throw new Refusal(
+      'forbidden',
+      `cannot ${operation} ${name}: the agent never changes files in --publish-dir. Move or delete ${origin.path} yourself, and the torrent follows`,
+    )
+  }
+
+  /** The new folder is stored before the first file moves, so that the next start finishes the move. */
+  private async moveFiles(files: TorrentFiles, folder: string, operation: Operation): Promise<KeptFile[]> {
+    const from = [...new Set([...this.kept.from, this.kept.folder])]
+    const kept = await files.move(folder, operation, () => this.change({ folder, from }))
+    await this.change({ from: [] })
+    this.diary.note('moved', folder)
+    return kept
+  }
+
+  /** Closes the torrent, runs `work` on its files, and starts the torrent again unless it is paused. */
+  private async whileClosed<T>(work: (files: TorrentFiles, operation: Operation) => Promise<T>): Promise<T> {
+    const done = this.turn.then(async () => {
+      if (this.ended) throw STOPS()
+      const operation = this.beginOperation()
+      try {
+        if (this.run !== null) await this.close(this.run)
+        return await work(this.files!, operation)
+      } catch (error) {
+        const { aborted } = operation.signal
+        const reason = aborted
+          ? 'the operation was interrupted; run it again to finish'
+          : (error as Error).message
+        throw error instanceof Refusal ? error : new Refusal('impossible', reason)
+      } finally {
+        this.opening = null
+      }
+    })
+    this.turn = done.then(() => {}).catch(() => {})
+    try {
+      return await done
+    } finally {
+      await this.settle()
+    }
+  }
+
+  /** Enters the state `checking`. The caller leaves it by clearing `opening`. */
+  private beginOperation(): Required<Operation> {
+    this.opening = new AbortController()
+    this.checked = 0
+    this.failure = null
+    this.awaited = null
+    this.row = null
+    return {
+      signal: this.opening.signal,
+      progress: (count, all) => {
+        this.checked = count / all
+      },
+    }
   }
 
   private get runs(): boolean {
@@ -231,14 +326,14 @@ export class Entry {
     const done = this.turn.then(async () => {
       if (this.contents !== null || this.ended) return false
       await this.shared.keeping.saveTorrent(this.kept.infoHash, torrent)
-      const { folder, link, paused, untilMetadata } = this.kept
-      const names = this.shared.namesFor(folder, contents)
+      const { link, paused, untilMetadata } = this.kept
       this.contents = contents
+      this.files = new TorrentFiles(this, this.shared.peers.disk, this.shared.keeping)
       this.failure = null
       this.shared.log.info({ torrent: contents.name }, 'metadata received')
       this.diary.note('learnt')
       const saved = this.change({
-        names,
+        hasLedger: true,
         name: contents.name,
         paused: paused || untilMetadata,
         files: filesOf(link, contents),
@@ -270,9 +365,7 @@ export class Entry {
     if (this.run !== null) await this.close(this.run)
     if (this.ended) return
     this.diary.note('paused')
-    const { contents, shared, kept } = this
-    if (contents !== null)
-      this.rested ??= await piecesThere(contents, shared.keeping.statePath(kept.infoHash))
+    this.rested ??= (await this.files?.savedPieces()) ?? null
     this.seeking = watchSwarm(this.shared, {
       ...{ infoHashes: this.infoHashes, isPrivate: this.contents?.private ?? false, kept: this.kept },
       changed: () => {
@@ -282,64 +375,80 @@ export class Entry {
   }
 
   private async open(contents: Known): Promise<void> {
-    const { infoHashes, magnet, anew } = this
-    const { folder, from, whole, origin } = this.kept
-    const names = new Map(Object.entries(this.kept.names).map(([file, path]) => [Number(file), path]))
-    const opening = new AbortController()
-    this.anew = false
+    const { magnet, recheck } = this
+    const files = this.files!
+    const operation = this.beginOperation()
+    this.recheck = null
     this.again = false
-    this.opening = opening
-    this.checked = 0
-    this.failure = null
-    this.row = null
+    this.stale = false
     try {
-      const on = {
-        complete: () => void this.completed(),
-        downloaded: () => {
-          if (this.kept.completedEvent === 'waiting') void this.note({ completedEvent: 'due' })
-        },
-        note: this.diary.note,
-        waits: (reason: string | null) => {
-          this.blocked = reason
-          this.row = null
-          this.waits.resolve()
-        },
-        layers: (pieceLayers: Metainfo['pieceLayers']) =>
-          void this.learntLayers({ ...contents, pieceLayers }),
-      }
-      this.run = await this.shared.peers.open({
-        ...{ infoHashes, contents, folder, from, on, anew, names, whole: whole && !anew, magnet },
-        ...{ wanted: wantedFiles(contents, this.kept.files), readOnly: origin !== null },
-        pieceLayers: contents.pieceLayers,
-        webSeeds: { urls: this.kept.webSeeds, reach: this.shared.reach, userAgent: this.shared.userAgent },
-        stateFile: this.shared.keeping.statePath(this.kept.infoHash),
-        signal: opening.signal,
-        progress: (count, all) => {
-          this.checked = count / all
-        },
-      })
-      // Where it lay when another move began meanwhile stays.
-      if (from.length > 0) await this.note({ from: this.kept.from.filter((old) => !from.includes(old)) })
-      if (this.runs) this.diary.note('started')
-      this.limitRun()
-      tellAll(this.run, this.kept)
-      const found = this.run.complete && this.run.torrent.seeding && this.kept.completedAt === null
-      if (this.runs) this.seek(contents.private)
-      if (this.runs) addDhtNodes(this.shared, contents)
-      this.run.found('manual', peersOf(this.kept.link))
-      this.run.found('resume', this.kept.met)
-      // Trackers hear `completed` only of what was downloaded here, not of files that were there.
-      if (this.run.torrent.seeding && this.kept.completedEvent === 'waiting')
-        await this.note({ completedEvent: 'done', ...(found && { completedAt: this.shared.now() }) })
-      else if (found) await this.note({ completedAt: this.shared.now() })
+      if (this.kept.from.length > 0) await this.moveFiles(files, this.kept.folder, operation)
+      if (this.runs || recheck !== null) await this.start(contents, operation, recheck)
     } catch (error) {
-      this.anew ||= anew
-      if (!opening.signal.aborted) this.fail(error as Error)
+      if (!files.ledger.placed) files.ledger.files = []
+      if (operation.signal.aborted) this.recheck ??= recheck
+      else this.fail(error as Error)
+      if (error instanceof DataUnavailable)
+        this.awaited = { path: error.path, fingerprint: await fingerprintOf(error.path) }
     }
     if (magnet !== null) this.shared.peers.closeMagnet(magnet)
     this.magnet = null
     this.opening = null
-    this.blocked = null
+  }
+
+  private runEvents(contents: Known): RunEvents {
+    return {
+      complete: () => void this.completed(),
+      downloaded: () => {
+        if (this.kept.completedEvent === 'waiting') void this.note({ completedEvent: 'due' })
+      },
+      note: this.diary.note,
+      changed: () => {
+        this.stale = true
+      },
+      layers: (pieceLayers) => void this.learntLayers({ ...contents, pieceLayers }),
+    }
+  }
+
+  private onConflict(from: string, to: string): void {
+    const message = `${from} is not this torrent's data and was left as it is; the torrent uses ${to}`
+    this.diary.note('conflict', message)
+    this.shared.log.warn({ torrent: this.kept.name }, message)
+  }
+
+  private async start(contents: Known, operation: Operation, recheck: Entry['recheck']): Promise<void> {
+    const { infoHashes, magnet, justHashed, shared } = this
+    this.justHashed = false
+    this.run = await shared.peers.open({
+      ...this.files!.storeOptions,
+      ...operation,
+      infoHashes,
+      contents,
+      magnet,
+      justHashed,
+      folder: this.kept.folder,
+      recheck: recheck !== null,
+      overwrite: this.kept.overwrite || recheck?.overwrite === true,
+      wanted: wantedFiles(contents, this.kept.files),
+      pieceLayers: contents.pieceLayers,
+      webSeeds: { urls: this.kept.webSeeds, reach: shared.reach, userAgent: shared.userAgent },
+      on: this.runEvents(contents),
+      onConflict: (from, to) => this.onConflict(from, to),
+    })
+    // The permission covers the files that were there at the first start, and no later ones.
+    if (this.kept.overwrite) await this.note({ overwrite: false })
+    if (this.runs) this.diary.note('started')
+    this.limitRun()
+    tellAll(this.run, this.kept)
+    const found = this.run.complete && this.run.torrent.seeding && this.kept.completedAt === null
+    if (this.runs) this.seek(contents.private)
+    if (this.runs) addDhtNodes(this.shared, contents)
+    this.run.found('manual', peersOf(this.kept.link))
+    this.run.found('resume', this.kept.met)
+    // Trackers hear `completed` only of what was downloaded here, not of files that were there.
+    if (this.run.torrent.seeding && this.kept.completedEvent === 'waiting')
+      await this.note({ completedEvent: 'done', ...(found && { completedAt: this.shared.now() }) })
+    else if (found) await this.note({ completedAt: this.shared.now() })
   }
 
   private fail({ message }: Error): void {
@@ -374,17 +483,17 @@ export class Entry {
     await this.settle()
   }
 
-  /** It ends, and is forgotten. Rejects with `Refusal` where its files were to go, too, and could not. */
-  async remove(data: boolean): Promise<void> {
-    await this.end()
+  /**
+   * Forgets a torrent that has ended. With `data`, it deletes the files first and returns the outcome; see
+   * `deleteFiles`.
+   */
+  async remove(data: boolean, adopted: boolean): Promise<Deletion | null> {
     this.removed = true
-    const { contents, shared } = this
-    const { infoHash, folder, from } = this.kept
-    const statePath = shared.keeping.statePath(infoHash)
-    const files = data && contents !== null ? removeFiles(contents, [folder, ...from], statePath) : null
-    const fault = await files?.catch((error: Error) => error)
-    await shared.keeping.forget(infoHash)
-    if (fault) throw new Refusal('impossible', `it is removed, but files of it stay: ${fault.message}`)
+    const failed = (error: Error): Deletion => ({ deleted: 0, kept: [], error })
+    const deletion = data ? await this.files?.delete(adopted).catch(failed) : null
+    await this.files?.release()
+    await this.shared.keeping.forget(this.kept.infoHash)
+    return deletion ?? null
   }
 
   async limit({ down = this.kept.downLimit, up = this.kept.upLimit }: LimitsSet): Promise<void> {
@@ -418,6 +527,8 @@ export class Entry {
       if (contents === null) throw NOT_KNOWN()
       const said = withFiles(contents, this.kept.files, files)
       await this.change({ files: said })
+      // The missing files may be skipped now.
+      if (this.awaited !== null) this.restart()
       await run?.want(wantedFiles(contents, said)).catch((error: Error) => {
         throw new Refusal('impossible', error.message)
       })
@@ -504,10 +615,12 @@ export class Entry {
   }
 
   /** Nothing of it can have changed of which its row would not have been told. */
-  private rests({ state, problem }: TorrentRow): boolean {
+  private rests({ state, problem, uploadedBytes }: TorrentRow): boolean {
     if (this.opening !== null || this.magnet !== null) return false
     const torrent = this.run?.torrent
     if (torrent === undefined) return true
+    // A peer can come and go between two rows.
+    if (this.kept.uploadedBytes + torrent.upBytes !== uploadedBytes) return false
     return (
       torrent.peers.size === 0 && torrent.complete === (state === 'seeding') && torrent.diskFault === problem
     )
@@ -519,8 +632,7 @@ export class Entry {
     const pieces = run?.torrent.havePieces ?? -1
     if (row !== null && row.peers === 0 && this.rests(row) && pieces === this.rowPieces) return row
     this.rowPieces = pieces
-    const { kept, contents, rested, state } = this
-    const failure = this.failure ?? this.blocked
+    const { kept, contents, rested, state, failure } = this
     const checked = run?.checking ?? this.checked
     const swarm = this.seeking?.trackers() ?? []
     const peers = run?.torrent.peers.size ?? this.magnet?.connections.size ?? 0
@@ -547,11 +659,13 @@ export class Entry {
     }
   }
 
-  private files: readonly FileRow[] = []
+  private lastFileRows: readonly FileRow[] = []
 
   /** Those that changed are other objects. */
   private fileRows(contents: Contents): readonly FileRow[] {
-    this.files = unlessSame(this.files, fileRows(contents, this.run?.torrent.have ?? this.rested, this.kept))
-    return this.files
+    const have = this.run?.torrent.have ?? this.rested
+    const rows = fileRows(contents, have, this.kept, (file) => this.files?.savedPath(file))
+    this.lastFileRows = unlessSame(this.lastFileRows, rows)
+    return this.lastFileRows
   }
 }

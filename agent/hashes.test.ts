@@ -38,13 +38,24 @@ for (const version of ['v2', 'hybrid'] as const)
     writeFileSync(place('honest/file'), data)
     writeFileSync(place('liar/file'), randomBytes(data.length))
     const path = place('honest/file')
-    const made = await makeTorrent({ path, version, hashing: honest.hashing, pieceLengthBytes: PIECE_BYTES })
+    const made = await makeTorrent({
+      path,
+      version,
+      hashing: honest.disk.hashing,
+      pieceLengthBytes: PIECE_BYTES,
+    })
     assert(made.ok)
     const { metainfo } = made
     const { pieceLayers } = metainfo
     const common = { infoHashes: swarmHashes(metainfo), contents: metainfo, pieceLayers }
     for (const [peers, name] of [[honest, 'honest'] as const, [liar, 'liar'] as const])
-      await peers.open({ ...common, folder: place(name), whole: true, on: { complete: () => {} } })
+      await peers.open({
+        ...common,
+        folder: place(name),
+        published: true,
+        justHashed: true,
+        on: { complete: () => {} },
+      })
 
     const complete = Promise.withResolvers<void>()
     const run = await leecher.open({
@@ -74,10 +85,14 @@ test('who dials for version 1 of a hybrid torrent and offers version 2 is answer
   const peers = await agent(t)
   t.after(() => rmSync(folder, { recursive: true, force: true }))
   writeFileSync(join(folder, 'file'), 'a')
-  const made = await makeTorrent({ path: join(folder, 'file'), version: 'hybrid', hashing: peers.hashing })
+  const made = await makeTorrent({
+    path: join(folder, 'file'),
+    version: 'hybrid',
+    hashing: peers.disk.hashing,
+  })
   assert(made.ok)
   const infoHashes = swarmHashes(made.metainfo)
-  await peers.open({ infoHashes, contents: made.metainfo, folder, whole: true, on: { complete() {} } })
+  await peers.open({ infoHashes, contents: made.metainfo, folder, published: true, on: { complete() {} } })
   for (const v2 of [false, true]) {
     const socket = connect(peers.port, '127.0.0.1')
     const flags = { dht: false, fast: false, extended: false, v2 }

@@ -29,7 +29,7 @@ export type Kept = {
   /** URLs of web servers that have it, too (BEP 19). */
   readonly webSeeds: readonly string[]
   readonly folder: string
-  /** Where its files lay before: what is still there is on its way. */
+  /** The previous folders while a move is not finished; otherwise empty. */
   readonly from: readonly string[]
   readonly paused: boolean
   /** Wait once the list of files is there. */
@@ -58,9 +58,13 @@ export type Kept = {
   readonly peers: Readonly<Record<string, PeerWish>>
   /** All of it was there when it was made (`publish`). */
   readonly whole: boolean
+  /** The user allows the first start to overwrite existing files. */
+  readonly overwrite: boolean
+  /** False for a torrent that a version without file ledgers added. */
+  readonly hasLedger: boolean
   /** Not null: its files are somebody else's to write. */
   readonly origin: Origin | null
-  /** Files that lie elsewhere than the torrent says, by paths below `folder`, as they were published. */
+  /** Paths below `folder` that files get at the first start instead of their own. The ledger has the rest. */
   readonly names: Readonly<Record<number, string>>
 }
 
@@ -71,6 +75,8 @@ export const NOTHING_SAID = {
   ...{ downLimit: null, upLimit: null, completedAt: null, downloadedBytes: 0, uploadedBytes: 0 },
   ...{ files: {}, met: [], peers: {}, labels: [] },
   completedEvent: 'waiting',
+  overwrite: false,
+  hasLedger: false,
 } satisfies Partial<Kept>
 
 /** Of a torrent of which no more is known, 20 bytes each, as in handshakes. */
@@ -193,6 +199,11 @@ export class KeptTorrents {
   /** What the disk's room knows of it. */
   statePath(infoHash: string): string {
     return join(this.folder, `${infoHash}.resume`)
+  }
+
+  /** Path of the torrent's file ledger. */
+  ledgerPath(infoHash: string): string {
+    return join(this.folder, `${infoHash}.files`)
   }
 
   async forget(infoHash: string): Promise<void> {

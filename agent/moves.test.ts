@@ -56,7 +56,7 @@ test(
       const copying = begun(other)
       const moved = link.ask({ command: 'move', torrent, folder: other }).then(
         () => assert.equal(count(other), FILES),
-        (error: Error) => assert.match(error.message, /the rest follows/),
+        (error: Error) => assert.match(error.message, /interrupted; run it again to finish/),
       )
       await copying
       await link.ask({ command: 'pause', torrents: [torrent] })
@@ -80,10 +80,7 @@ test('moved elsewhere midway: all of it comes to the last folder', options, asyn
   const [first, second] = [join(other, 'first'), join(other, 'second')]
   mkdirSync(first)
   const copying = begun(first)
-  const moved = link.ask({ command: 'move', torrent, folder: first }).then(
-    () => {},
-    (error: Error) => assert.match(error.message, /it goes to .*second instead/),
-  )
+  const moved = link.ask({ command: 'move', torrent, folder: first })
   await copying
   await link.ask({ command: 'move', torrent, folder: second })
   await moved

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { believe } from '@skep/cli/trust.ts'
 import { openSigner } from './client-key.ts'
 import { Disk } from './disk/disk.ts'
+import type { Boundary } from './disk/ownership/boundary.ts'
 import { preallocator } from './disk/preallocate.ts'
 import { readWhole, writeWhole } from './files.ts'
 import { BOOTSTRAP, type Dht, openDht } from './finding/dht/dht.ts'
@@ -20,13 +21,16 @@ import type { Opening } from './open.ts'
 import { keyFileBeside } from './options.ts'
 import { openPeers, type Peers, type PeersOptions } from './peers.ts'
 import { openPort } from './ports.ts'
-import type { Ways } from './shared.ts'
+import type { Shared } from './shared.ts'
 
 /** Between two saves of what the DHT knows, milliseconds. */
 const DHT_SAVE_MS = 30 * 60_000
 
 /** Rejects with `PortTaken`. */
-export async function openWays({ config, isDefault, version, log, ends }: Opening): Promise<Ways> {
+export async function openWays(
+  { config, isDefault, version, log, ends }: Opening,
+  boundary: Boundary,
+): Promise<Shared> {
   const signer =
     config.clientKeyFile === null
       ? await openSigner(keyFileBeside(process.env), false)
@@ -35,7 +39,7 @@ export async function openWays({ config, isDefault, version, log, ends }: Openin
   const preallocate = config.allocation === 'full' ? preallocator() : null
   if (config.allocation === 'full' && preallocate === null)
     log.warn('--allocation full needs Linux: files are sparse here')
-  const disk = new Disk({ recheckAll: config.recheck === 'all', preallocate })
+  const disk = new Disk({ recheckAll: config.recheck === 'all', preallocate, boundary })
   ends.push(() => disk.close())
   const peers = await openPort(
     { flag: '--listen-port', port: config.listenPort, isDefault: isDefault('listenPort') },

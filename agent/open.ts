@@ -1,10 +1,11 @@
 // A whole agent, from its folders to its control port, and back again. Refuses: two agents on one data
 // folder.
 
-import { resolve } from 'node:path'
+import { dirname, resolve } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import type { PairingOffer } from '@skep/wire/control.ts'
 import { Commanded } from './commanded.ts'
+import { Boundary } from './disk/ownership/boundary.ts'
 import { makeFolder, makePrivateFolder } from './files.ts'
 import { newReach } from './finding/reach.ts'
 import { lockFolder } from './lock.ts'
@@ -48,6 +49,14 @@ export type RunningAgent = {
 /** The data folder is another agent's. */
 export class InUse extends Error {}
 
+/** Returns the directories that torrents may use, and those that hold Skep's own state. */
+function boundaryOf({ config, cluster }: Opening): Boundary {
+  const { downloadDir, shareDirs, publishDir, dataDir } = config
+  // `skep start` puts the agent's data directory inside the tracker's.
+  const reserved = cluster ? [dataDir, dirname(resolve(dataDir))] : [dataDir]
+  return new Boundary([downloadDir, ...shareDirs, ...(publishDir === null ? [] : [publishDir])], reserved)
+}
+
 /** Rejects with `InUse`, `PortTaken`, `UsageError`, or what a file system says. */
 export async function openAgent(options: Omit<Opening, 'ends'>): Promise<RunningAgent> {
   const opening: Opening = { ...options, ends: [] }
@@ -64,7 +73,8 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
     if (unlock === null) throw new InUse(`${dataDir} is in use by another agent; --data-dir names another`)
     ends.push(unlock)
 
-    const shared = await openWays(opening)
+    const boundary = boundaryOf(opening)
+    const shared = await openWays(opening, boundary)
     const session = new Session({ shared, dataDir, limits: { down: maxDown, up: maxUp } })
     await session.open()
     ends.push(() => session.stop())
@@ -77,7 +87,10 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
     }
 
     const folder = config.publishDir === null ? null : await openPublishDir(config.publishDir, config)
-    const places = new Places([downloadDir, ...config.shareDirs, ...(folder === null ? [] : [folder])])
+    const places = new Places(
+      [downloadDir, ...config.shareDirs, ...(folder === null ? [] : [folder])],
+      boundary,
+    )
     const { name, version } = { name: config.name ?? 'agent', version: options.version }
     const room = new Room(downloadDir)
     await room.look()
@@ -96,9 +109,13 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
     if (folder !== null)
       publishing = publishFolder({
         ...{ folder, log: options.log, signal: stopping.signal },
-        torrents: () => Array.from(session.entries.values(), ({ kept }) => kept),
+        torrents: () =>
+          Array.from(session.entries.values(), ({ kept, files }) => ({
+            ...kept,
+            names: files?.ledger.files.map(({ path }) => path) ?? kept.names,
+          })),
         publish: (origin, hybridHash) => commands.publishFromDir(origin, hybridHash),
-        remove: (infoHash) => session.remove(session.find([infoHash]), false),
+        remove: async (infoHash) => void (await session.remove(session.find([infoHash]), false)),
       })
     const control = await openControl(opening, {
       agent: commands,

@@ -4,7 +4,6 @@
 import { randomBytes } from 'node:crypto'
 import { peerIdPrefix } from '@skep/wire/peer-id.ts'
 import type { Disk } from './disk/disk.ts'
-import type { HashPool } from './disk/hashing/pool.ts'
 import { type MagnetOptions, MagnetRun } from './magnet.ts'
 import { Bucket } from './net/rate.ts'
 import { type Encryption, Switchboard, type SwitchboardLimits } from './net/switchboard.ts'
@@ -106,9 +105,8 @@ export class Peers {
     magnet.stop()
   }
 
-  /** For files of which a torrent is made. */
-  get hashing(): HashPool {
-    return this.common.disk.hashing
+  get disk(): Disk {
+    return this.common.disk
   }
 
   async open(options: RunOptions): Promise<TorrentRun> {

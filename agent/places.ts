@@ -6,15 +6,18 @@ import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, relative, resolve, sep } from 'node:path'
 import type { Folder } from '@skep/wire/control.ts'
 import { Refusal } from './control/refusal.ts'
+import { Boundary } from './disk/ownership/boundary.ts'
 
 /** Of one folder. */
 const ENTRIES_MOST = 10_000
 
 export class Places {
+  readonly boundary: Boundary
   private readonly roots: readonly string[]
 
   /** Those that are there; relative to where the agent was started. */
-  constructor(roots: readonly string[]) {
+  constructor(roots: readonly string[], boundary = new Boundary()) {
+    this.boundary = boundary
     this.roots = [...new Set(roots.map((root) => resolve(root)))]
   }
 
@@ -22,6 +25,11 @@ export class Places {
   async inside(path: string): Promise<string> {
     if (path.includes('\0')) throw new Refusal('forbidden', 'a path has no zero byte')
     const real = await realPath(resolve(this.roots[0]!, path))
+    if ((await this.boundary.zoneOf(real)) === 'reserved')
+      throw new Refusal(
+        'forbidden',
+        `${path} is in Skep's data directory, which cannot hold torrents; choose another directory`,
+      )
     for (const root of this.roots) {
       const below = relative(await realPath(root), real)
       if (below !== '..' && !below.startsWith(`..${sep}`) && resolve(below) !== below) return real

@@ -2,7 +2,16 @@
 // Refuses: to change anything.
 
 import type { Contents } from '@skep/wire/contents.ts'
-import type { FileRow, PeerRow, PieceMap, TorrentRow, TorrentState, TrackerRow } from '@skep/wire/control.ts'
+import type {
+  FileRow,
+  KeptFile,
+  KeptFiles,
+  PeerRow,
+  PieceMap,
+  TorrentRow,
+  TorrentState,
+  TrackerRow,
+} from '@skep/wire/control.ts'
 import { displayName } from '@skep/wire/magnet.ts'
 import type { TrackerView } from './finding/trackers/trackers.ts'
 import type { Kept } from './kept.ts'
@@ -108,22 +117,40 @@ function missing(contents: Contents, { run, rested, kept }: Facts): number {
 }
 
 /** Padding is left out: it is nobody's file. `have` null: nothing is here. */
-export const fileRows = (contents: Contents, have: Uint8Array | null, kept: Kept): FileRow[] =>
+export const fileRows = (
+  contents: Contents,
+  have: Uint8Array | null,
+  kept: Kept,
+  savedPath: (file: number) => string | undefined,
+): FileRow[] =>
   shownFiles(contents).map((at, file) => {
     const { path, lengthBytes, offsetBytes } = contents.files[at]!
     const here = have === null ? 0 : bytesHere(contents, have, offsetBytes, offsetBytes + lengthBytes)
+    const savedAs = savedPath(at)
+    const spelled = (contents.folder ? `${contents.name}/` : '') + path.join('/')
     return {
       ...{ file, path: path.join('/'), sizeBytes: lengthBytes },
       progress: lengthBytes === 0 ? 1 : here / lengthBytes,
       priority: kept.files[at] ?? 'normal',
+      ...(savedAs !== undefined && savedAs !== spelled && { savedAs }),
     }
   })
+
+/** Maximum number of files that a `KeptFiles` result lists. */
+const MAX_KEPT_FILES = 100
+
+export const keptFiles = (files: readonly KeptFile[]): KeptFiles => ({
+  kept: files.slice(0, MAX_KEPT_FILES),
+  keptCount: files.length,
+})
 
 /** Rows of before where nothing changed, so that who looks again sees what did. */
 export const unlessSame = (before: readonly FileRow[], now: readonly FileRow[]): readonly FileRow[] =>
   now.map((row, i) => {
     const old = before[i]
-    return old?.progress === row.progress && old.priority === row.priority ? old : row
+    return old?.progress === row.progress && old.priority === row.priority && old.savedAs === row.savedAs
+      ? old
+      : row
   })
 
 export const peerRows = ({ torrent, connections }: TorrentRun, kept: Kept): PeerRow[] =>

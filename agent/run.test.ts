@@ -53,7 +53,7 @@ test('a download from a seeder, and from who has just finished it', async (t) =>
   const [seeder, first, second] = [await agent(t), await agent(t), await agent(t)]
   const source = await folder(t)
   await writeFile(join(source, 'file'), data)
-  await seeder.open({ infoHashes, contents, folder: source, whole: true, on: { complete: () => {} } })
+  await seeder.open({ infoHashes, contents, folder: source, published: true, on: { complete: () => {} } })
 
   let from = seeder
   for (const leecher of [first, second]) {
@@ -81,7 +81,7 @@ for (const encryption of ['prefer', 'require'] as const)
       infoHashes,
       contents,
       folder: source,
-      whole: true,
+      published: true,
       on: { complete() {} },
     })
     const to = await leecher.open({ infoHashes, contents, folder: here, on: { complete: complete.resolve } })
@@ -102,7 +102,13 @@ test('what a magnet link means comes from a peer, who stays for the pieces', asy
   const [seeder, leecher] = [await agent(t), await agent(t)]
   const [source, here] = [await folder(t), await folder(t)]
   await writeFile(join(source, 'file'), data)
-  const from = await seeder.open({ infoHashes, contents, folder: source, whole: true, on: { complete() {} } })
+  const from = await seeder.open({
+    infoHashes,
+    contents,
+    folder: source,
+    published: true,
+    on: { complete() {} },
+  })
   const learnt = Promise.withResolvers<Contents>()
   const on = { learnt: learnt.resolve, failed: learnt.reject }
   const magnet = leecher.openMagnet({ infoHashV1, infoHashV2, on })

@@ -25,8 +25,6 @@ import { expects, step } from './torrent/step.ts'
 import { newTorrent, type Torrent } from './torrent/torrent.ts'
 import { WebSeeds, type WebSeedsOptions } from './web-seeds/web-seeds.ts'
 
-const CHANGED = 'its files have changed since it was published'
-
 /** Bytes a second; null: no limit. */
 export type RateLimits = { readonly down: number | null; readonly up: number | null }
 
@@ -39,8 +37,6 @@ export type RunOptions = StoreOptions & {
   readonly folder: string
   /** How much each file is wanted: 0 not, 1 low, 2 normal, 3 high; null: all normal. */
   readonly wanted?: readonly number[] | null
-  /** What is missing is not fetched: somebody has changed the files on purpose. */
-  readonly readOnly?: boolean
   /** Who has found out what it holds: its peers go over. */
   readonly magnet?: MagnetRun | null
   /** Of a .torrent file of version 2: see `Metainfo`; what is not there is asked of peers. */
@@ -55,8 +51,8 @@ export type RunEvents = {
   complete(): void
   /** The last missing piece of the whole torrent was written. `complete` follows after the read-back. */
   downloaded?(): void
-  /** Before it runs: why its files cannot be looked at; null: they can be again. */
-  waits?(reason: string | null): void
+  /** Another program has changed or removed a file. The torrent must be closed and opened again. */
+  changed?(): void
   /** What the .torrent file lacked of version 2 is known now. */
   layers?(pieceLayers: ReadonlyMap<string, Uint8Array>): void
   /** For people. */
@@ -152,6 +148,11 @@ export class TorrentRun extends Swarm implements Home {
     const skipped = new Set(files?.flatMap((priority, file) => (priority === 0 ? [file] : [])))
     await this.store.skip(skipped)
     this.hear({ kind: 'wanted', files })
+  }
+
+  /** See `Store.scan`. */
+  scan(limit: number): Promise<number> {
+    return this.store.scan(limit)
   }
 
   pause(): void {
@@ -382,9 +383,6 @@ export async function openRun(options: RunOptions, common: Common): Promise<Torr
     if (run === null) early.push(event)
     else run.hear(event)
   }
-  const holdStill = (): void => {
-    if (options.readOnly === true) hear({ kind: 'disk-failed', reason: CHANGED })
-  }
   const on: StoreEvents = {
     verified(piece, ok, sums) {
       hear({ kind: 'verified', piece, ok, sums })
@@ -392,21 +390,21 @@ export async function openRun(options: RunOptions, common: Common): Promise<Torr
       if (ok && run !== null) for (const changed of run.readers) changed()
     },
     loaded: (piece) => run?.loaded(piece),
-    lost(piece) {
-      holdStill()
+    lost(piece, reason) {
+      // A published file is never repaired, so its pieces are not requested.
+      if (options.published) hear({ kind: 'disk-failed', reason: `cannot read a published file: ${reason}` })
       hear({ kind: 'lost', piece })
       run?.lost(piece)
     },
     failed(reason) {
       options.on.note?.('disk', reason)
-      if (run === null) options.on.waits?.(reason)
-      else run.hear({ kind: 'disk-failed', reason })
+      hear({ kind: 'disk-failed', reason })
     },
     ready() {
       options.on.note?.('ready')
-      if (run === null) options.on.waits?.(null)
-      else if (options.readOnly !== true || run.torrent.seeding) run.hear({ kind: 'disk-ready' })
+      hear({ kind: 'disk-ready' })
     },
+    changed: () => options.on.changed?.(),
     proven: () => run?.proven(),
     buffers: (pieces) => hear({ kind: 'buffers', pieces }),
   }
@@ -415,7 +413,6 @@ export async function openRun(options: RunOptions, common: Common): Promise<Torr
   const store = await openStore(contents, folder, common.disk, on, { ...options, ...roots })
   run = new TorrentRun({ ...options, ...roots }, common, store)
   for (const event of early) run.hear(event)
-  if (!run.torrent.seeding) holdStill()
   for (const [piece, blocks] of store.partial) run.hear({ kind: 'partial', piece, blocks })
   try {
     if (options.wanted) await run.want(options.wanted)

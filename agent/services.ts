@@ -7,7 +7,7 @@ import { ticketOf } from '@skep/wire/announce-url.ts'
 import type { TorrentRow } from '@skep/wire/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/metainfo.ts'
 import { publishedName } from '@skep/wire/published-name.ts'
-import type { Ways } from './shared.ts'
+import type { Shared } from './shared.ts'
 
 const CALLS = '/skep.tracker.v1.Tracker/'
 const PATIENCE_MS = 10_000
@@ -18,7 +18,7 @@ const NO_SUCH_CALL: readonly unknown[] = [404, 405, 501]
 /** A replica forgets a name after three times as long. */
 const NAME_AGAIN_MS = 10 * 60_000
 
-type Caller = Pick<Ways, 'peers' | 'signer' | 'log'>
+type Caller = Pick<Shared, 'peers' | 'signer' | 'log'>
 
 /** `origin`: as `http://127.0.0.1:8168`; `ticket`: for it, or null. */
 export type Service = { readonly origin: string; readonly ticket: string | null }

@@ -2,18 +2,20 @@
 // answer before a change is on disk, and to hold what one torrent alone knows (entry.ts).
 
 import { join } from 'node:path'
-import type { Contents } from '@skep/wire/contents.ts'
-import type { Added, AgentRow, Settings, TorrentRow } from '@skep/wire/control.ts'
+import type { Added, AgentRow, KeptFile, Removed, Settings, TorrentRow } from '@skep/wire/control.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/info-hash.ts'
 import { slowLimit } from '@skep/wire/seeding.ts'
 import { type InForce, limitsNow } from './alternative.ts'
-import { type Neighbour, namesBeside } from './beside.ts'
 import { Refusal } from './control/refusal.ts'
+import { exists } from './disk/file-state.ts'
+import type { Deletion } from './disk/ownership/remove.ts'
 import { Entry } from './entry.ts'
 import { readWhole, writeWhole } from './files.ts'
 import { type Kept, NOTHING_SAID, withTrackers, withWebSeeds } from './kept.ts'
 import { STOPS } from './refusals.ts'
-import type { Shared, Ways } from './shared.ts'
+
+import { keptFiles } from './rows.ts'
+import type { Shared } from './shared.ts'
 import { type Found, readTorrent, STORED_LIMITS } from './sources.ts'
 import type { LimitsSet } from './wishes.ts'
 
@@ -21,6 +23,11 @@ import type { LimitsSet } from './wishes.ts'
 const SCHEDULE_MS = 10_000
 /** What was moved is written down so often, milliseconds. */
 const COUNT_MS = 5 * 60_000
+/**
+ * Every `SCAN_MS`, up to `SCAN_FILES` files of running torrents are checked for changes by other programs.
+ */
+const SCAN_MS = 2000
+const SCAN_FILES = 100
 const TORRENTS_MOST = 100_000
 const LABELS_MOST = 20
 
@@ -45,6 +52,8 @@ export type AddOptions = {
   readonly labels: readonly string[]
   /** Its files are there, as whoever made it knows. */
   readonly whole: boolean
+  /** The first start may overwrite existing files. */
+  readonly overwrite?: boolean
   readonly names?: Kept['names'] & {}
   readonly origin?: Kept['origin']
 }
@@ -55,7 +64,7 @@ export const AS_IT_IS: Omit<AddOptions, 'folder'> = {
 }
 
 export type SessionOptions = {
-  readonly shared: Ways
+  readonly shared: Shared
   readonly dataDir: string
   /** Of the options: in force until others are set. */
   readonly limits: Pick<Settings, 'down' | 'up'>
@@ -70,10 +79,15 @@ export class Session {
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
   private readonly leaving = new Map<string, Promise<unknown>>()
   private readonly timers: NodeJS.Timeout[] = []
+  /** Removals run one at a time, so that torrents with shared files see each other's outcome. */
+  private removals: Promise<unknown> = Promise.resolve()
+  /** The torrents that the current round of `scan` has not finished, last one first. */
+  private unscanned: Entry[] = []
+  private scanTimer: NodeJS.Timeout | undefined
   private stopped = false
 
   constructor({ shared, dataDir, limits }: SessionOptions) {
-    this.shared = { ...shared, namesFor: (folder, contents) => this.namesIn(folder, contents) }
+    this.shared = shared
     this.settingsPath = join(dataDir, 'settings.json')
     this.settings = { ...NO_LIMITS, ...limits }
     this.inForce = limitsNow(this.settings, new Date(shared.now()))
@@ -89,25 +103,32 @@ export class Session {
     for (const kept of all) {
       const bytes = await keeping.torrent(kept.infoHash)
       try {
-        this.entries.set(
-          kept.infoHash,
-          new Entry(
-            kept,
-            bytes === null ? null : readTorrent(bytes, STORED_LIMITS).file!.contents,
-            this.shared,
-          ),
-        )
+        const contents = bytes === null ? null : readTorrent(bytes, STORED_LIMITS).file!.contents
+        const entry = new Entry(kept, contents, this.shared)
+        await entry.files?.load()
+        this.entries.set(kept.infoHash, entry)
       } catch (error) {
         log.error({ torrent: kept.name, why: (error as Error).message }, 'a torrent cannot be read')
       }
     }
     this.timers.push(setInterval(() => this.applyLimits(), SCHEDULE_MS))
     this.timers.push(setInterval(() => void this.count(), COUNT_MS))
+    this.scanTimer = setTimeout(() => void this.scan(), SCAN_MS)
     void this.beginAll()
   }
 
   private async beginAll(): Promise<void> {
-    for (const entry of this.entries.values()) await entry.begin()
+    for (const entry of this.entries.values()) await entry.settle()
+  }
+
+  private async scan(): Promise<void> {
+    if (this.unscanned.length === 0) this.unscanned = [...this.entries.values()].reverse()
+    for (let left = SCAN_FILES; left > 0 && this.unscanned.length > 0; ) {
+      const checked = await this.unscanned.at(-1)!.scan(left)
+      if (checked < left) this.unscanned.pop()
+      left -= checked
+    }
+    if (!this.stopped) this.scanTimer!.refresh()
   }
 
   private async count(): Promise<void> {
@@ -124,17 +145,19 @@ export class Session {
     if (known !== undefined) return await this.addAgain(known, duplicates, found, options)
     if (this.entries.size >= TORRENTS_MOST)
       throw new Refusal('busy', `there are ${TORRENTS_MOST} torrents: remove some first`)
-    const { folder, untilMetadata, sequential, whole, origin = null } = options
+    const { folder, untilMetadata, sequential, whole, names = {}, origin = null } = options
     // Who wants the list of files first has it already.
     const paused = options.paused || (untilMetadata && file !== null)
-    const names = options.names ?? (file === null ? {} : this.namesIn(folder, file.contents))
     const kept: Kept = {
       ...NOTHING_SAID,
       ...{ infoHash, infoHashV2: infoHashV2?.toHex() ?? null, name: name || infoHash, link },
       ...{ tiers, webSeeds, trackers: options.trackers, addedAt: this.shared.now() },
       ...{ folder, paused, untilMetadata, sequential, whole, origin, names, labels: options.labels },
+      overwrite: options.overwrite ?? false,
+      hasLedger: true,
     }
     const entry = new Entry(kept, file?.contents ?? null, this.shared)
+    entry.justHashed = whole
     // Before the first wait: the same command by two ways is one torrent.
     this.entries.set(infoHash, entry)
     try {
@@ -142,6 +165,7 @@ export class Session {
       await this.shared.keeping.save(kept)
     } catch (error) {
       this.entries.delete(infoHash)
+      await entry.files?.release().catch(() => {})
       throw error
     }
     void entry.settle()
@@ -177,6 +201,7 @@ export class Session {
         ...((options.paused || options.untilMetadata) && { paused: true }),
         // Published files are seeded from where they are.
         ...(whole && { folder, whole, names, origin, files: {} }),
+        ...(options.overwrite && { overwrite: true }),
       }))
     // A private torrent has new trackers from the user alone.
     const urls = entry.contents?.private === true ? NOTHING_SAID : found
@@ -186,14 +211,6 @@ export class Session {
     if (webSeeds !== null) await entry.change({ webSeeds })
     const { infoHash, name } = entry.kept
     return { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
-  }
-
-  /** For a torrent that is new there, so that it does not write over the files of another. */
-  private namesIn(folder: string, contents: Contents): Kept['names'] {
-    const neighbours: Neighbour[] = []
-    for (const { kept, contents } of this.entries.values())
-      if (contents !== null && kept.folder === folder) neighbours.push({ contents, names: kept.names })
-    return namesBeside(contents, neighbours)
   }
 
   /** All of them, or a `Refusal` that names the first that is not there. */
@@ -215,7 +232,7 @@ export class Session {
   }
 
   async pause(entries: readonly Entry[]): Promise<void> {
-    await Promise.all(entries.flatMap((entry) => [entry.change({ paused: true }), entry.settle()]))
+    await Promise.all(entries.map((entry) => entry.pause()))
   }
 
   /** Resolves once it is written down that they run. */
@@ -229,18 +246,25 @@ export class Session {
     )
   }
 
-  /** Rejects with `Refusal` where files stay; the torrents are gone then, too. */
-  async remove(entries: readonly Entry[], data: boolean): Promise<void> {
-    const removals = entries.map((entry) => {
+  /**
+   * Removes torrents. With `data`, it deletes the files that the agent created, and with `adopted` their
+   * other files too. Rejects with `Refusal` if a file cannot be deleted; the torrents are removed even then.
+   */
+  async remove(entries: readonly Entry[], data: boolean, adopted = false): Promise<Removed> {
+    if (data) for (const entry of entries) entry.requireOutsidePublishDir('delete the data of')
+    const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.kept
       this.entries.delete(infoHash)
-      const removal = entry.remove(data)
-      const over = removal.catch(() => {}).then(() => this.leaving.delete(infoHash))
-      this.leaving.set(infoHash, over)
+      const removal = Promise.all([entry.end(), this.removals]).then(() => entry.remove(data, adopted))
+      this.removals = removal.catch(() => {})
+      this.leaving.set(
+        infoHash,
+        this.removals.then(() => this.leaving.delete(infoHash)),
+      )
       return removal
     })
-    for (const removal of await Promise.allSettled(removals))
-      if (removal.status === 'rejected') throw removal.reason
+    await Promise.allSettled(removals)
+    return await summarize((await Promise.all(removals)).filter((deletion) => deletion !== null))
   }
 
   async set(changed: SettingsSet): Promise<Settings> {
@@ -288,6 +312,23 @@ export class Session {
   async stop(): Promise<void> {
     this.stopped = true
     for (const timer of this.timers) clearInterval(timer)
+    clearTimeout(this.scanTimer)
     await Promise.all([...this.entries.values()].map((entry) => entry.end()))
+    await this.removals
+  }
+}
+
+/** Throws `Refusal` if a deletion has failed. */
+async function summarize(deletions: readonly Deletion[]): Promise<Removed> {
+  const error = deletions.find((deletion) => deletion.error !== null)?.error
+  if (error)
+    throw new Refusal('impossible', `the torrent was removed, but not all of its files: ${error.message}`)
+  const kept = new Map<string, KeptFile>()
+  // A later torrent of the same command may have deleted a file that an earlier one kept.
+  for (const file of deletions.flatMap((deletion) => deletion.kept))
+    if (file.reason !== 'shared' || (await exists(file.path))) kept.set(file.path, file)
+  return {
+    deleted: deletions.reduce((sum, { deleted }) => sum + deleted, 0),
+    ...keptFiles([...kept.values()]),
   }
 }

@@ -1,7 +1,6 @@
 // What all torrents of a session use together, and what they tell it. Types only.
 
 import type { Logger } from '@skep/cli/log.ts'
-import type { Contents } from '@skep/wire/contents.ts'
 import type { Dht } from './finding/dht/dht.ts'
 import type { Clusters } from './finding/local/clusters.ts'
 import type { LocalPeers } from './finding/local/local.ts'
@@ -11,7 +10,7 @@ import type { Trackers } from './finding/trackers/trackers.ts'
 import type { Kept, KeptTorrents } from './kept.ts'
 import type { Peers } from './peers.ts'
 
-export type Ways = {
+export type Shared = {
   readonly log: Logger
   readonly keeping: KeptTorrents
   readonly peers: Peers
@@ -32,11 +31,6 @@ export type Ways = {
   readonly extraTrackers: readonly string[]
   /** Milliseconds since 1970. */
   readonly now: () => number
-}
-
-export type Shared = Ways & {
-  /** Other names for files of a new torrent, where another one has files under theirs in that folder. */
-  namesFor(folder: string, contents: Contents): Kept['names']
 }
 
 export type { Kept }

@@ -37,7 +37,7 @@ async function world(t: TestContext, version: 'v2' | 'hybrid'): Promise<World> {
     rmSync(folder, { recursive: true, force: true })
   })
   const path = join(source, 'files')
-  const made = await makeTorrent({ path, version, hashing: peers.hashing, pieceLengthBytes: 65_536 })
+  const made = await makeTorrent({ path, version, hashing: peers.disk.hashing, pieceLengthBytes: 65_536 })
   assert(made.ok)
   writeFileSync(join(folder, 'it.torrent'), made.bytes)
   return { source, target, peers, made }
@@ -93,7 +93,7 @@ for (const version of ['v2', 'hybrid'] as const)
       const [port] = await freePorts(1)
       await here.peers.open({
         ...{ infoHashes: swarmHashes(metainfo), contents: metainfo, pieceLayers: metainfo.pieceLayers },
-        ...{ folder: here.source, whole: true, on: { complete: () => {} } },
+        ...{ folder: here.source, published: true, on: { complete: () => {} } },
       })
       const { infoHashV1, infoHashV2 } = metainfo
       const torrent =

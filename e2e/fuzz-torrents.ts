@@ -31,7 +31,7 @@ const RESUME = writeResume(CONTENTS, {
     extra: { any: [1] },
   },
   ...{ aside: new Set([1]), names: new Map([[2, 'in/other']]), unproven: new Set([0]) },
-  marks: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n }, null, null, null],
+  marks: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, links: 1n }, null, null, null],
 })
 
 /** Pieces of the files: of one run of hashes and of several. */

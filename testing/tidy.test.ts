@@ -161,7 +161,7 @@ const DOORS: Record<string, readonly string[]> = {
   ],
   '@kubernetes/client-node': ['operator/kube/kube.ts'],
   yaml: ['cli/', 'charts/'],
-  valibot: ['cli/', 'wire/control.ts', 'wire/control-words.ts'],
+  valibot: ['cli/', 'wire/control.ts', 'wire/control-words.ts', 'agent/disk/ownership/ledger.ts'],
   'web-push': ['cli/push.ts'],
   commander: ['cli/command.ts'],
   '@bufbuild/protovalidate': ['tracker/http/service.ts'],

@@ -45,6 +45,9 @@ const sparing = v.optional(v.boolean(), false)
 /** Include the tracker URLs, web seeds and comments that can contain a passkey. */
 const tickets = v.optional(v.boolean(), false)
 
+/** Lets the agent overwrite existing files that differ from the torrent, instead of using another name. */
+const overwrite = v.optional(v.boolean(), false)
+
 /**
  * `id`: the caller's own, named in the answer. `key`: random text of the caller's; a command that comes again
  * with the key of one that was taken (also over another connection, within an hour) is not done again: it
@@ -64,11 +67,21 @@ export const Command = v.variant('command', [
     trackers: v.optional(v.pipe(v.array(text), v.maxLength(100))),
     sequential: v.optional(v.boolean(), false),
     labels: v.optional(labels, []),
+    overwrite,
   }),
   v.strictObject({ ...which, command: v.literal('pause'), torrents }),
   v.strictObject({ ...which, command: v.literal('resume'), torrents }),
-  /** `data`: its files, too. */
-  v.strictObject({ ...which, command: v.literal('remove'), torrents, data: v.optional(v.boolean(), false) }),
+  /**
+   * `data` also deletes the files that the agent created. With `adopted`, it deletes the torrent's other
+   * files too. Result: `Removed`.
+   */
+  v.strictObject({
+    ...which,
+    command: v.literal('remove'),
+    torrents,
+    data: v.optional(v.boolean(), false),
+    adopted: v.optional(v.boolean(), false),
+  }),
   v.strictObject({
     ...which,
     command: v.literal('label'),
@@ -77,7 +90,7 @@ export const Command = v.variant('command', [
     remove: v.optional(labels, []),
   }),
   /** Hashes again what is on disk; the state goes to `checking` and on from there. */
-  v.strictObject({ ...which, command: v.literal('verify'), torrents }),
+  v.strictObject({ ...which, command: v.literal('verify'), torrents, overwrite }),
   /** Of the whole agent, of torrents, or of one peer of theirs. What is not named stays. */
   v.strictObject({
     ...which,
@@ -126,9 +139,14 @@ export const Command = v.variant('command', [
   }),
   /** Result: `Exported`. */
   v.strictObject({ ...which, command: v.literal('export'), torrent: infoHash, tickets }),
-  /** Its files to another folder of the agent's machine; answered when they are there. */
+  /**
+   * Its files to another folder of the agent's machine; answered when they are there. Result: `KeptFiles`.
+   */
   v.strictObject({ ...which, command: v.literal('move'), torrent: infoHash, folder: text }),
-  /** One of its files, here or not here yet; `name` is no path: the file stays in its folder. */
+  /**
+   * One of its files, here or not here yet; `name` is no path: the file stays in its folder. Result:
+   * `KeptFiles`.
+   */
   v.strictObject({ ...which, command: v.literal('rename'), torrent: infoHash, file: amount, name: text }),
   v.strictObject({
     ...which,
@@ -280,7 +298,29 @@ export type FileRow = {
   /** 0 to 1. */
   readonly progress: number
   readonly priority: FilePriority
+  /** The path on disk below `TorrentRow.folder`, if it differs from the torrent's name and `path`. */
+  readonly savedAs?: string
 }
+
+/** A file that `remove`, `move` or `rename` has left where it was. */
+export type KeptFile = {
+  /** Absolute path on the agent's machine. */
+  readonly path: string
+  /**
+   * | adopted     | The agent did not create the file.                                       |
+   * | modified    | Another program has changed or replaced the file.                        |
+   * | shared      | Another torrent uses the file.                                           |
+   * | outside     | A symbolic link leads out of the directories that the agent may change.  |
+   * | unreachable | `path` is the torrent's directory, which is missing.                     |
+   * | symlink     | A move does not take files out from behind a symbolic link.              |
+   * | duplicate   | The target of a move already had the same bytes.                         |
+   */
+  readonly reason: 'adopted' | 'modified' | 'shared' | 'outside' | 'unreachable' | 'symlink' | 'duplicate'
+}
+/** `kept` lists at most 100 of the `keptCount` files. */
+export type KeptFiles = { readonly kept: readonly KeptFile[]; readonly keptCount: number }
+/** `deleted` is a number of files. */
+export type Removed = KeptFiles & { readonly deleted: number }
 
 export type PeerRow = {
   /** `ADDRESS:PORT`. */
@@ -359,7 +399,7 @@ export type LogRow = {
   /** Milliseconds since 1970. */
   readonly at: number
   readonly what:
-    | ('started' | 'paused' | 'learnt' | 'complete' | 'failed' | 'moved')
+    | ('started' | 'paused' | 'learnt' | 'complete' | 'failed' | 'moved' | 'conflict')
     | ('disk' | 'ready' | 'wrong' | 'banned' | 'answers' | 'silent' | 'source')
   /** Which one, and why, in the agent's words or a stranger's; empty: there is no more to say. */
   readonly about: string
@@ -447,6 +487,9 @@ export type PushKey = { readonly publicKey: string }
 export type Results = {
   'push-key': PushKey
   add: Added
+  remove: Removed
+  move: KeptFiles
+  rename: KeptFiles
   publish: Published
   export: Exported
   settings: Settings

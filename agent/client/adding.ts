@@ -46,6 +46,7 @@ export const ADDING_CALLS: readonly Call[] = [
       ['--paused', 'Do not begin yet.'],
       ['--choose', 'Get the list of files only; skep agent prioritize and resume go on from there.'],
       ['--sequential', 'Pieces in their order, for what is watched while it arrives.'],
+      ['--overwrite', 'Overwrite existing files that differ. Default: keep them and use a numbered name.'],
       ['--wait', 'Show how far it is, and end when it is complete.'],
     ],
     help:
@@ -175,7 +176,7 @@ async function add(asked: Asked, ...words: string[]): Promise<number> {
 }
 
 async function addSource(asked: Asked, source: Source): Promise<Added | AgentError> {
-  const { folder, tracker, label, paused, choose, sequential } = asked.options
+  const { folder, tracker, label, paused, choose, sequential, overwrite } = asked.options
   return await asked.link
     .ask({
       command: 'add',
@@ -185,6 +186,7 @@ async function addSource(asked: Asked, source: Source): Promise<Added | AgentErr
       ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
       ...(label === undefined ? {} : { labels: label as string[] }),
       sequential: sequential === true,
+      ...(overwrite === true && { overwrite }),
     })
     .catch((error: AgentError) => error)
 }

@@ -5,7 +5,14 @@ import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
 import { harmless } from '@skep/cli/screen.ts'
-import type { FilePriority, PeerPriority, TorrentRow } from '@skep/wire/control.ts'
+import type {
+  FilePriority,
+  KeptFile,
+  KeptFiles,
+  PeerPriority,
+  Removed,
+  TorrentRow,
+} from '@skep/wire/control.ts'
 import { counted } from '@skep/wire/words.ts'
 import { type Asked, type Call, pathFor, printJson } from './call.ts'
 import { namedFiles, namedTorrent, namedTorrents } from './naming.ts'
@@ -19,10 +26,13 @@ export const CHANGING_CALLS: readonly Call[] = [
   { name: 'resume', summary: 'Go on with torrents.', words: [TORRENTS], run: each('resume') },
   {
     name: 'remove',
-    summary: 'Forget torrents; their files stay, unless --data is given.',
+    summary: 'Remove torrents. Their files stay unless --data is given.',
     words: [TORRENTS],
-    options: [['--data', 'Delete their files, too.']],
-    run: each('remove'),
+    options: [
+      ['--data', 'Also delete the files that the agent downloaded, unless they were modified or are shared.'],
+      ['--adopted', 'With --data: also delete their files that the agent did not create.'],
+    ],
+    run: remove,
   },
   {
     name: 'label',
@@ -36,9 +46,12 @@ export const CHANGING_CALLS: readonly Call[] = [
   },
   {
     name: 'verify',
-    summary: 'Hash again what is on disk.',
+    summary: 'Hash all files again, and download what is missing or damaged.',
     words: [TORRENTS],
-    options: [['--wait', 'Show how far it is, and end when all is known to be complete.']],
+    options: [
+      ['--overwrite', 'Repair modified files in place. Default: keep them and continue on a copy.'],
+      ['--wait', 'Show how far it is, and end when all is known to be complete.'],
+    ],
     run: each('verify'),
   },
   {
@@ -73,11 +86,10 @@ export const CHANGING_CALLS: readonly Call[] = [
   },
 ]
 
-type Change = 'pause' | 'resume' | 'remove' | 'verify'
+type Change = 'pause' | 'resume' | 'verify'
 const DONE: { readonly [change in Change]: string } = {
   pause: 'paused',
   resume: 'resumed',
-  remove: 'removed',
   verify: 'being checked',
 }
 
@@ -89,13 +101,50 @@ function each(command: Change) {
     // `all` of none is no mistake.
     if (torrents.length > 0)
       await link.ask(
-        command === 'remove' ? { command, torrents, data: options.data === true } : { command, torrents },
+        command === 'verify' && options.overwrite === true
+          ? { command, torrents, overwrite: true }
+          : { command, torrents },
       )
     if (options.wait === true && torrents.length > 0) return await waitFor(asked, torrents)
     if (json) printJson(asked, torrents)
     else print(`${DONE[command]}: ${whichOnes(named)}`)
     return OK
   }
+}
+
+async function remove(asked: Asked, ...words: string[]): Promise<number> {
+  const { link, json, print, options } = asked
+  const [data, adopted] = [options.data === true, options.adopted === true]
+  if (adopted && !data) throw new UsageError('--adopted deletes files, so it also needs --data')
+  const named = namedTorrents(words, (await link.ask({ command: 'list' })).torrents)
+  const torrents = named.map(({ infoHash }) => infoHash)
+  // Agents up to 0.4.0 return null.
+  const result: Removed | null =
+    torrents.length === 0
+      ? null
+      : await link.ask({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
+  const deleted = data && result !== null ? `; deleted ${counted(result.deleted, 'file')}` : ''
+  if (json) printJson(asked, data ? { torrents, ...result } : torrents)
+  else print(`removed: ${whichOnes(named)}${deleted}`)
+  printKept(asked, result)
+  return OK
+}
+
+const KEPT_BECAUSE: Readonly<Record<KeptFile['reason'], string>> = {
+  adopted: 'the agent did not create it',
+  modified: 'another program has changed it',
+  shared: 'another torrent uses it',
+  outside: 'a symbolic link leads out of the allowed directories',
+  unreachable: 'the directory is missing, so nothing in it was deleted',
+  symlink: 'it is reached through a symbolic link',
+  duplicate: 'the target already had the same file',
+}
+
+function printKept({ json, print }: Asked, result: KeptFiles | null): void {
+  if (json || result === null) return
+  const { kept, keptCount } = result
+  for (const { path, reason } of kept) print(`kept: ${harmless(path)} (${KEPT_BECAUSE[reason]})`)
+  if (keptCount > kept.length) print(`kept: ${counted(keptCount - kept.length, 'more file')}`)
 }
 
 const whichOnes = (torrents: readonly TorrentRow[]): string =>
@@ -123,12 +172,17 @@ async function label(asked: Asked, ...words: string[]): Promise<number> {
 
 async function move(asked: Asked, word = '', folder = ''): Promise<number> {
   const torrent = namedTorrent(word, (await asked.link.ask({ command: 'list' })).torrents)
-  await asked.link.ask({ command: 'move', torrent: torrent.infoHash, folder: pathFor(asked, folder) })
+  const result = await asked.link.ask({
+    command: 'move',
+    torrent: torrent.infoHash,
+    folder: pathFor(asked, folder),
+  })
   // As the agent has it: one that is not absolute is below its --download-dir, on another machine.
   const { torrents } = await asked.link.ask({ command: 'list' })
   const there = torrents.find(({ infoHash }) => infoHash === torrent.infoHash)?.folder ?? folder
-  if (asked.json) printJson(asked, { infoHash: torrent.infoHash, folder: there })
+  if (asked.json) printJson(asked, { infoHash: torrent.infoHash, folder: there, ...result })
   else asked.print(`moved: ${harmless(torrent.name)} to ${harmless(there)}`)
+  printKept(asked, result)
   return OK
 }
 
@@ -138,9 +192,10 @@ async function rename(asked: Asked, word = '', which = '', name = ''): Promise<n
   const { files = [] } = await link.ask({ command: 'show', torrent, parts: ['files'] })
   const [found, another] = namedFiles(which, files)
   if (another !== undefined) throw new UsageError(`${harmless(which)} is more than one file`)
-  await link.ask({ command: 'rename', torrent, file: found!.file, name })
-  if (json) printJson(asked, { infoHash: torrent, file: found!.file, name })
+  const result = await link.ask({ command: 'rename', torrent, file: found!.file, name })
+  if (json) printJson(asked, { infoHash: torrent, file: found!.file, name, ...result })
   else print(`renamed: ${harmless(found!.path)} to ${harmless(name)}`)
+  printKept(asked, result)
   return OK
 }
 

@@ -132,9 +132,10 @@ export function torrentText(
     ),
     ...(webSeeds ?? []).flatMap(webSeedLines),
     ...(files ?? []).map(
-      ({ file, path, sizeBytes, progress, priority }) =>
+      ({ file, path, sizeBytes, progress, priority, savedAs }) =>
         `  file ${String(file).padEnd(4)} ${percent(progress).padStart(7)} ${size(sizeBytes).padStart(10)}  ` +
-        `${priority === 'normal' ? '' : `(${priority}) `}${harmless(path)}`,
+        `${priority === 'normal' ? '' : `(${priority}) `}${harmless(path)}` +
+        (savedAs === undefined ? '' : `, saved as ${harmless(savedAs)}`),
     ),
     ...(peers ?? []).map(peerLine),
     ...(log ?? []).map(logLine),
@@ -167,6 +168,7 @@ const HAPPENED: Readonly<Record<LogRow['what'], string>> = {
   complete: 'complete',
   failed: 'failed:',
   moved: 'moved to',
+  conflict: 'name conflict:',
   disk: 'the disk refuses:',
   ready: 'the disk is there again',
   wrong: 'a piece was wrong, and is fetched again',

@@ -8,7 +8,7 @@ import type { HashPool } from './hashing/pool.ts'
 
 /** Of one job: large enough to be worth a message, small enough to stop soon. */
 const RUN_BYTES = 8 * 1024 * 1024
-/** Files that one job holds open. */
+/** A run with more files than this is hashed piece by piece. */
 const RUN_FILES = 32
 
 export type Reading = {

@@ -25,6 +25,8 @@ export type Digest = {
 /** How the pieces of one torrent are judged. */
 export type Judge = {
   readonly sums: Sums
+  /** False if the piece's expected hash is not known yet, as in a v2 torrent from a magnet link. */
+  knows(piece: number): boolean
   /** Of a piece whose bytes come one after the other. */
   digest(piece: number): Digest
   /** `sum`: as a hashing thread gives it for `sums`; null: there is none. */
@@ -47,6 +49,7 @@ export function judgeOf(contents: Contents, roots: PieceRoots | null, company: C
     return {
       sums: 'sha1',
       blockSum,
+      knows: () => true,
       digest: (piece) => sha1Digest(expected(piece), company),
       right: (piece, sum) => sum !== null && Buffer.compare(sum, expected(piece)) === 0,
     }
@@ -55,6 +58,7 @@ export function judgeOf(contents: Contents, roots: PieceRoots | null, company: C
   return {
     sums: 'tree',
     blockSum,
+    knows: (piece) => roots.of(piece) !== null,
     digest: (piece) => merkleDigest(() => roots.of(piece) ?? roots.known(piece)),
     right(piece, sum) {
       const expected = roots.of(piece)

@@ -5,6 +5,8 @@ import { Handles } from './handles.ts'
 import { Company } from './hashing/company.ts'
 import { HashPool } from './hashing/pool.ts'
 import { CHUNK_BYTES, Memory } from './memory.ts'
+import type { Boundary } from './ownership/boundary.ts'
+import { Registry } from './ownership/registry.ts'
 import type { Preallocate } from './preallocate.ts'
 
 export type DiskOptions = {
@@ -15,6 +17,8 @@ export type DiskOptions = {
   readonly recheckAll?: boolean
   /** Gives a file all its room before it is written to; without it files are sparse. */
   readonly preallocate?: Preallocate | null
+  /** Where torrents may write. Without it, each torrent stays inside its own directory. */
+  readonly boundary?: Boundary
 }
 
 const MEMORY_BYTES = 48 * 1024 * 1024
@@ -38,6 +42,7 @@ export type Sharer = {
 export class Disk {
   readonly slab: Memory
   readonly handles: Handles
+  readonly registry: Registry
   readonly hashing = new HashPool()
   readonly company = new Company()
   readonly recheckAll: boolean
@@ -48,7 +53,8 @@ export class Disk {
   /** Of those, the ones that lack pieces. */
   private readonly loading = new Set<Sharer>()
 
-  constructor({ memoryBytes, openFilesMost, recheckAll, preallocate }: DiskOptions = {}) {
+  constructor({ memoryBytes, openFilesMost, recheckAll, preallocate, boundary }: DiskOptions = {}) {
+    this.registry = new Registry(boundary)
     this.recheckAll = recheckAll ?? false
     this.preallocate = preallocate ?? null
     this.slab = new Memory(memoryBytes ?? MEMORY_BYTES, false)

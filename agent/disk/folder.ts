@@ -1,147 +1,144 @@
-// A torrent's files as one run of bytes: reads and writes go to the right places of the right files. Padding
-// and gaps are zeros that no disk ever sees. What a piece holds of files that are not wanted goes aside, into
-// one file for the torrent. Refuses: to hash, and to wait for a full disk.
+// Presents a torrent's files as one range of bytes. Padding and gaps read as zeros and are never stored. The
+// bytes that a piece has of skipped files go to the torrent's parts file. All file access goes through the
+// `FileGuard`.
 
-import { type FileHandle, lstat, rm, rmdir } from 'node:fs/promises'
-import { join } from 'node:path'
-import { failure, fullPath, type Handles, type Place, type Root } from './handles.ts'
+import type { FileHandle } from 'node:fs/promises'
+import { failure } from './file-state.ts'
+import type { Handles } from './handles.ts'
 import type { Part } from './hashing/job.ts'
 import type { Layout, Stretch } from './layout.ts'
-import { namesOf } from './names.ts'
+import { FileChanged, type FileGuard } from './ownership/guard.ts'
 import type { Preallocate } from './preallocate.ts'
-import type { Mark, Resume } from './resume.ts'
 
-/** Below the folder of downloads: `.skep-parts/INFO-HASH`, as long as the torrent, and nearly all holes. */
-const ASIDE = '.skep-parts'
+export type FolderResources = { readonly handles: Handles; readonly preallocate: Preallocate | null }
 
 export class Folder {
   readonly layout: Layout
-  /** Of each file of the torrent, by its index; behind the last, the file of parts. */
-  readonly places: Place[]
-  /** Files without a place of their own. */
+  readonly guard: FileGuard
+  /** Skipped files whose bytes are in the parts file. */
   readonly aside: Set<number>
-  /** Places that were written since somebody emptied this. */
+  /** Files that were written since the caller last cleared this set. */
   readonly dirty = new Set<number>()
-  /** Files that were renamed, and their paths since. */
-  readonly names: Map<number, string>
-  readonly root: Root
-  private readonly handles: Handles
-  /** Of each place that is written: the end of the write that began last. */
-  private readonly last = new Map<number, Promise<void>>()
-  private readonly preallocate: Preallocate | null
-  /** Places that have their room. */
+  private readonly resources: FolderResources
   private readonly allocated = new Set<number>()
   private writes = 0
-  /** Somebody moves files: writes wait until that is done, and that until none is under way. */
+  /** Set while `quietly` holds back writes. */
   private still: Promise<void> | null = null
   private onStill: () => void = () => {}
 
-  constructor(
-    layout: Layout,
-    handles: Handles,
-    root: Root,
-    saved: Pick<Resume, 'aside' | 'names'> | null,
-    preallocate: Preallocate | null = null,
-  ) {
-    this.preallocate = preallocate
+  constructor(layout: Layout, resources: FolderResources, guard: FileGuard, aside: Iterable<number> = []) {
     this.layout = layout
-    this.handles = handles
-    this.root = root
-    this.aside = new Set(saved?.aside)
-    this.names = new Map(saved?.names)
-    const names = namesOf(layout.contents).map((path, file) => this.names.get(file) ?? join(...path))
-    const hash = layout.contents.infoHashV1 ?? layout.contents.infoHashV2!
-    const parts = join(ASIDE, Buffer.from(hash).toString('hex').slice(0, 40))
-    this.places = [...names, parts].map((path) => ({ root, path }))
+    this.resources = resources
+    this.guard = guard
+    this.aside = new Set(aside)
   }
 
-  /** Throws as the system does; then any part may be written. */
+  /** Throws `FileChanged` or the file system's error. Any part of the range may then have been written. */
   async write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     while (this.still !== null) await this.still
     this.writes++
     try {
       for (const stretch of this.layout.stretches(offsetBytes, lengthOf(views))) {
-        const { place, at } = this.whereabouts(stretch)
-        // Also behind it: whoever looks at the file meanwhile has not seen all of it.
-        this.dirty.add(place)
-        await this.inTurn(place, (file) => transfer(file, 'writev', cut(views, stretch), at))
-        this.dirty.add(place)
+        const { file, at } = this.locate(stretch)
+        await this.writeFile(file, at, cut(views, stretch))
       }
     } finally {
       if (--this.writes === 0) this.onStill()
     }
   }
 
-  /** Systems let one at a time write to a file, and the others wait for it on a core of their own. */
-  private async inTurn(place: number, write: (file: FileHandle) => Promise<void>): Promise<void> {
-    const before = this.last.get(place)
-    const now = this.use(place, true, async (file) => {
-      await before
-      if (this.preallocate !== null && !this.allocated.has(place)) await this.allocate(place, file)
-      await write(file)
+  /** Writes to one file. Without `views`, it only creates the file. */
+  async writeFile(file: number, at: number, views: readonly Uint8Array[]): Promise<void> {
+    await this.guard.write(file, {
+      matches: async (handle) => {
+        const existing = Buffer.allocUnsafe(lengthOf(views))
+        const { bytesRead } = await handle.read(existing, 0, existing.length, at)
+        return existing.subarray(0, bytesRead).equals(Buffer.concat(views))
+      },
+      apply: async (handle) => {
+        if (views.length > 0) await this.allocate(file, handle)
+        await transfer(handle, 'writev', views, at)
+        this.dirty.add(file)
+      },
     })
-    const over = now.catch(() => {})
-    this.last.set(place, over)
-    await now
-    if (this.last.get(place) === over) this.last.delete(place)
   }
 
-  /** The file of parts stays nearly all holes. */
-  private async allocate(place: number, file: FileHandle): Promise<void> {
-    const whole = this.layout.contents.files[place]
-    if (whole !== undefined) await this.preallocate?.(file, fullPath(this.places[place]!), whole.lengthBytes)
-    this.allocated.add(place)
+  /** The parts file is not preallocated, because it is nearly all holes. */
+  private async allocate(file: number, handle: FileHandle): Promise<void> {
+    const { preallocate } = this.resources
+    const lengthBytes = this.layout.contents.files[file]?.lengthBytes
+    if (preallocate === null || lengthBytes === undefined || this.allocated.has(file)) return
+    await preallocate(handle, this.guard.ledger.pathOf(file), lengthBytes)
+    this.allocated.add(file)
   }
 
-  /** Throws as the system does, and ENODATA where a file ends too soon. */
+  /** Throws `FileChanged`, ENODATA if a file is too short, or the file system's error. */
   async read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     const stretches = this.layout.stretches(offsetBytes, lengthOf(views))
     let covered = 0
     for (const { lengthBytes } of stretches) covered += lengthBytes
     if (covered < lengthOf(views)) for (const view of views) view.fill(0)
     for (const stretch of stretches) {
-      const { place, at } = this.whereabouts(stretch)
-      await this.use(place, false, (file) => transfer(file, 'readv', cut(views, stretch), at))
+      const { file, at } = this.locate(stretch)
+      await this.readFile(file, at, cut(views, stretch))
     }
   }
 
-  /** Opens the files of a range for a hashing thread, which is done with them when `work` is. */
+  /** Reads from one file. Throws like `read`. */
+  async readFile(file: number, at: number, views: readonly Uint8Array[]): Promise<void> {
+    try {
+      await this.guard.read(file, (handle) => transfer(handle, 'readv', views, at))
+    } catch (error) {
+      throw (await this.guard.hasChanged(file)) ? new FileChanged(this.guard.ledger.pathOf(file)) : error
+    }
+  }
+
+  /**
+   * Calls `work` with a range as parts for a hashing thread. Only the largest files stay open during the
+   * call. The others are read into memory, so a piece with thousands of files needs few descriptors.
+   */
   async open<T>(
     offsetBytes: number,
     lengthBytes: number,
     work: (parts: readonly Part[]) => Promise<T>,
   ): Promise<T> {
+    const { handles } = this.resources
     const stretches = this.layout.stretches(offsetBytes, lengthBytes)
-    const parts: Part[] = []
-    let end = 0
-    const next = async (i: number): Promise<T> => {
-      const stretch = stretches[i]
-      const begin = stretch?.fromBytes ?? lengthBytes
-      if (begin > end) parts.push({ file: null, offsetBytes: 0, lengthBytes: begin - end })
-      if (stretch === undefined) return work(parts)
-      end = begin + stretch.lengthBytes
-      const { place, at } = this.whereabouts(stretch)
-      return this.use(place, false, (file) => {
-        parts.push({ file: file.fd, offsetBytes: at, lengthBytes: stretch.lengthBytes })
-        return next(i + 1)
+    const bySize = stretches.toSorted((a, b) => b.lengthBytes - a.lengthBytes)
+    const sources = new Map<Stretch, Pick<Part, 'file' | 'offsetBytes'>>()
+    for (const stretch of bySize.splice(handles.groupLimit)) {
+      const { file, at } = this.locate(stretch)
+      const bytes = new Uint8Array(stretch.lengthBytes)
+      await this.readFile(file, at, [bytes])
+      sources.set(stretch, { file: bytes, offsetBytes: 0 })
+    }
+    const openFrom = (index: number): Promise<T> => {
+      const stretch = bySize[index]
+      if (stretch === undefined) return work(partsOf(stretches, sources, lengthBytes))
+      const { file, at } = this.locate(stretch)
+      return this.guard.read(file, ({ fd }) => {
+        sources.set(stretch, { file: fd, offsetBytes: at })
+        return openFrom(index + 1)
       })
     }
-    return next(0)
+    return await handles.reserve(bySize.length, () => openFrom(0))
   }
 
   /**
-   * Files that are not wanted and not begun have no place of their own from now on; others get theirs, with
-   * what `keeps` says is worth it. Returns those.
+   * Sets the skipped files. A skipped file that does not exist yet is not created. A file that is wanted
+   * again gets its bytes from the parts file, for the pieces that `keeps` selects. Returns the files that
+   * came back.
    */
   async skip(skipped: ReadonlySet<number>, keeps: (piece: number) => boolean): Promise<readonly number[]> {
     const back: number[] = []
     await this.quietly(async () => {
+      await this.guard.settle()
       for (const [file, { lengthBytes, padding }] of this.layout.contents.files.entries()) {
         if (padding || lengthBytes === 0 || skipped.has(file) === this.aside.has(file)) continue
         if (!skipped.has(file)) {
           await this.bringBack(file, keeps)
           back.push(file)
-        } else if (((await this.look(file))?.sizeBytes ?? 0n) === 0n) this.aside.add(file)
+        } else if ((this.guard.marks[file]?.sizeBytes ?? 0n) === 0n) this.aside.add(file)
       }
     })
     return back
@@ -150,90 +147,83 @@ export class Folder {
   private async bringBack(file: number, keeps: (piece: number) => boolean): Promise<void> {
     const { pieceLengthBytes } = this.layout.contents
     const { first, last } = this.layout.piecesOf(file)!
-    const buffer = Buffer.allocUnsafeSlow(pieceLengthBytes)
-    for (let piece = first; piece <= last; piece++) {
+    const { partsFile } = this.guard.ledger
+    for (let piece = first; piece <= last && this.guard.marks[partsFile] !== null; piece++) {
       if (!keeps(piece)) continue
       const all = this.layout.stretches(piece * pieceLengthBytes, this.layout.pieceBytes(piece))
       const stretch = all.find((one) => one.file === file)!
-      const { place, at } = this.whereabouts(stretch)
-      // Of a piece that is only begun, the end may not be there.
-      const { bytesRead } = await this.use(place, true, (parts) =>
-        parts.read(buffer, 0, stretch.lengthBytes, at),
+      const buffer = Buffer.allocUnsafe(stretch.lengthBytes)
+      // The end of a partial piece may not have been written yet.
+      const { bytesRead } = await this.guard.read(partsFile, (parts) =>
+        parts.read(buffer, 0, buffer.length, this.locate(stretch).at),
       )
-      const bytes = [buffer.subarray(0, bytesRead)]
-      await this.use(file, true, (own) => transfer(own, 'writev', bytes, stretch.offsetBytes))
+      await this.writeFile(file, stretch.offsetBytes, [buffer.subarray(0, bytesRead)])
     }
     this.aside.delete(file)
-    this.dirty.add(file)
   }
 
-  /** Once no file is in it any more. */
-  async removeParts(): Promise<void> {
-    const place = this.places.length - 1
-    if (this.aside.size > 0 || (await this.look(place)) === null) return
-    await this.forget(place)
-    await rm(fullPath(this.places[place]!))
-    await rmdir(join(this.root.path, ASIDE)).catch(() => {})
-  }
-
-  /** Does `work` while nothing is written. Reads go on. */
+  /** Runs `work` while nothing is written. Reads continue. */
   async quietly<T>(work: () => Promise<T>): Promise<T> {
     while (this.still !== null) await this.still
-    let over = (): void => {}
-    this.still = new Promise((resolve) => (over = resolve))
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.still = promise
     try {
-      if (this.writes > 0) await new Promise<void>((resolve) => (this.onStill = resolve))
+      if (this.writes > 0) await new Promise<void>((onStill) => (this.onStill = onStill))
       return await work()
     } finally {
       this.onStill = () => {}
       this.still = null
-      over()
+      resolve()
     }
   }
 
-  /** No disk has it, whatever may lie under its name. */
-  isPadding(place: number): boolean {
-    return this.layout.contents.files[place]?.padding === true
+  /** Flushes a file to disk. A file that has changed is skipped: its mark makes the next start hash it. */
+  async sync(file: number): Promise<void> {
+    if (this.guard.marks[file] === null) return
+    try {
+      await this.guard.read(file, (handle) => handle.datasync())
+    } catch (error) {
+      if (!(error instanceof FileChanged)) throw error
+    }
   }
 
-  use<T>(place: number, writable: boolean, work: (file: FileHandle) => Promise<T>): Promise<T> {
-    return this.handles.use(this.places[place]!, writable, work)
+  close(): Promise<void> {
+    return this.guard.close()
   }
 
-  /** Opened anew when it is needed again. */
-  forget(place: number): Promise<void> {
-    this.allocated.delete(place)
-    return this.handles.forget(this.places[place]!)
-  }
-
-  /** How a place looks now, its links not followed; null: no file is there. */
-  async look(place: number): Promise<Mark | null> {
-    const found = await lstat(fullPath(this.places[place]!), { bigint: true }).catch(() => null)
-    if (!found?.isFile()) return null
-    return { sizeBytes: found.size, mtimeNs: found.mtimeNs, ctimeNs: found.ctimeNs, inode: found.ino }
-  }
-
-  /** What is written so far is on the disk when it ends. */
-  async sync(place: number): Promise<void> {
-    await this.use(place, false, (file) => file.datasync()).catch((error: NodeJS.ErrnoException) => {
-      // Whoever looks at the file next sees that, too.
-      if (error.code !== 'ENOENT') throw error
-    })
-  }
-
-  async close(): Promise<void> {
-    for (const place of this.places.keys()) await this.forget(place)
-  }
-
-  private whereabouts({ file, offsetBytes }: Stretch): { place: number; at: number } {
-    if (!this.aside.has(file)) return { place: file, at: offsetBytes }
-    return { place: this.places.length - 1, at: this.layout.contents.files[file]!.offsetBytes + offsetBytes }
+  /** Returns the file that stores a stretch, which may be the parts file, and the offset in it. */
+  private locate({ file, offsetBytes }: Stretch): { file: number; at: number } {
+    if (!this.aside.has(file)) return { file, at: offsetBytes }
+    return {
+      file: this.guard.ledger.partsFile,
+      at: this.layout.contents.files[file]!.offsetBytes + offsetBytes,
+    }
   }
 }
 
 const lengthOf = (views: readonly Uint8Array[]): number => views.reduce((sum, view) => sum + view.length, 0)
 
-/** The system may do less than it was asked for, so that the rest is asked for again. */
+/** Lists the parts of a range in order, with zeros for the gaps between its stretches. */
+function partsOf(
+  stretches: readonly Stretch[],
+  sources: ReadonlyMap<Stretch, Pick<Part, 'file' | 'offsetBytes'>>,
+  lengthBytes: number,
+): Part[] {
+  const parts: Part[] = []
+  let end = 0
+  const zerosUpTo = (offset: number): void => {
+    if (offset > end) parts.push({ file: null, offsetBytes: 0, lengthBytes: offset - end })
+  }
+  for (const stretch of stretches) {
+    zerosUpTo(stretch.fromBytes)
+    parts.push({ ...sources.get(stretch)!, lengthBytes: stretch.lengthBytes })
+    end = stretch.fromBytes + stretch.lengthBytes
+  }
+  zerosUpTo(lengthBytes)
+  return parts
+}
+
+/** Reads or writes all of `views`, repeating the call after a short transfer. */
 async function transfer(
   file: FileHandle,
   call: 'readv' | 'writev',
@@ -247,12 +237,12 @@ async function transfer(
       ? file.readv(rest, offsetBytes + done)
       : file.writev(rest, offsetBytes + done))
     const moved = 'bytesRead' in result ? result.bytesRead : result.bytesWritten
-    if (moved === 0) throw failure('ENODATA', 'a file ends before its end')
+    if (moved === 0) throw failure('ENODATA', 'a file is shorter than the torrent says')
     done += moved
   }
 }
 
-/** The views of a part of what these views hold together. */
+/** Returns the views that cover a range of the concatenation of `views`. */
 function cut(
   views: readonly Uint8Array[],
   { fromBytes, lengthBytes }: Pick<Stretch, 'fromBytes' | 'lengthBytes'>,

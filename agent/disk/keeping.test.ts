@@ -1,14 +1,12 @@
 // What a torrent's storage knows over restarts: what is believed, what is hashed again, what is waited for.
 
 import assert from 'node:assert/strict'
-import { mkdirSync, renameSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import { linkSync, readFileSync, renameSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Disk } from './disk.ts'
 import { ALL, BYTES, begin, CONTENTS, end, fetch, newHome, PIECE, range, there, whole } from './sim/lives.ts'
-import { BLOCK, ears, filesOf, send } from './sim/torrent.ts'
-import { openStore } from './store.ts'
+import { BLOCK, filesOf, send } from './sim/torrent.ts'
 
 test('a stop in good order: nothing is hashed again, and blocks of pieces begun are still there', async () => {
   const home = newHome()
@@ -47,8 +45,23 @@ for (const kept of [true, false])
     const again = await begin(home)
     assert.equal(again.hashed, 10)
     assert.deepEqual(there(again), [...range(0, 4), ...range(6, ALL)])
+    const edited = readFileSync(path)
+    await fetch(again, [4, 5])
+    assert.ok(readFileSync(path).equals(edited))
+    assert.ok(readFileSync(`${path} (2)`).equals(BYTES.subarray(0, 10 * PIECE)))
     await end(again)
   })
+
+test('a new hard link does not cause a recheck', async () => {
+  const home = newHome()
+  await whole(home)
+  for (const name of ['first', 'second']) {
+    linkSync(join(home.folder, 'torrent/in/0'), join(home.folder, name))
+    const again = await begin(home)
+    assert.deepEqual([there(again), again.hashed], [range(0, ALL), 0])
+    await end(again)
+  }
+})
 
 test('a process that was killed: what it had written after its last state is found', async () => {
   const home = newHome()
@@ -64,29 +77,36 @@ test('a process that was killed: what it had written after its last state is fou
   await end(first)
 })
 
-test('a file that was removed is fetched again, the others are believed', async () => {
+test('a removed file is an error, and only a recheck downloads it again', async () => {
   const home = newHome()
   await whole(home)
   rmSync(join(home.folder, 'torrent/in/1'))
-  const again = await begin(home)
-  assert.equal(again.hashed, 0)
+  await assert.rejects(begin(home), /files are missing: .*in\/1\./)
+  const again = await begin(home, { recheck: true })
   assert.deepEqual(there(again), [...range(0, 10), ...range(15, ALL)])
   await fetch(again, range(10, 15))
   assert.ok(filesOf(home.folder, CONTENTS).equals(BYTES))
   await end(again)
 })
 
-test('another file put in place of ours while it was written is found before it is called whole', async () => {
+test('a file that is replaced during the download is not written, and the download continues on a copy', async () => {
   const home = newHome()
   const first = await begin(home)
   await fetch(first, range(0, 9))
+  await first.store.save()
   const path = join(home.folder, 'torrent/in/0')
-  writeFileSync(`${path}.other`, Buffer.concat([BYTES.subarray(0, PIECE), Buffer.alloc(9 * PIECE, 1)]))
+  const other = Buffer.concat([BYTES.subarray(0, PIECE), Buffer.alloc(9 * PIECE, 1)])
+  writeFileSync(`${path}.other`, other)
   renameSync(`${path}.other`, path)
-  await fetch(first, [9])
-  await first.heard.next('proven')
-  assert.deepEqual(there(first), [0])
+  const blocked = fetch(first, [9]).catch(() => {})
+  assert.deepEqual(await Promise.race([first.heard.next('changed'), blocked]), [path])
   await end(first)
+  const second = await begin(home)
+  assert.deepEqual(there(second), [0])
+  await fetch(second, range(1, 10))
+  await end(second)
+  assert.ok(readFileSync(path).equals(other))
+  assert.ok(readFileSync(`${path} (2)`).equals(BYTES.subarray(0, 10 * PIECE)))
 })
 
 test('data that lies there already is found without any state, or with a damaged one', async () => {
@@ -104,20 +124,14 @@ test('data that lies there already is found without any state, or with a damaged
   }
 })
 
-test('a folder that is gone is waited for, not begun anew', async () => {
+test('a missing directory is an error and is not created again', async () => {
   const home = newHome()
   await whole(home)
   const away = `${home.folder}-away`
   renameSync(home.folder, away)
-  const heard = ears()
-  const disk = new Disk()
-  const opening = openStore(CONTENTS, home.folder, disk, heard, { stateFile: home.stateFile })
-  assert.match((await heard.next('failed'))[0], /is its disk connected/)
-  mkdirSync(home.folder)
-  rmSync(home.folder, { recursive: true })
+  await assert.rejects(begin(home), /is its disk connected/)
   renameSync(away, home.folder)
-  await heard.next('ready')
-  const store = await opening
-  assert.equal(there({ store, disk, heard, hashed: 0 }).length, ALL)
-  await end({ store, disk, heard, hashed: 0 })
+  const again = await begin(home)
+  assert.deepEqual([there(again), again.hashed], [range(0, ALL), 0])
+  await end(again)
 })

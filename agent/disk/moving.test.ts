@@ -17,18 +17,38 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { test } from 'node:test'
-import { removeFiles } from './moving.ts'
-import { renamedPath } from './renaming.ts'
-import { ALL, BYTES, begin, CONTENTS, end, fetch, newHome, PIECE, range, there, whole } from './sim/lives.ts'
+import { moveFiles, renameTorrentFile } from './ownership/move.ts'
+import { deleteFiles } from './ownership/remove.ts'
+import {
+  ALL,
+  BYTES,
+  begin,
+  CONTENTS,
+  end,
+  fetch,
+  type Home,
+  newHome,
+  PIECE,
+  range,
+  there,
+  whole,
+  withData,
+} from './sim/lives.ts'
 import { filesOf } from './sim/torrent.ts'
+
+/** Moves the torrent and opens it at its new location. */
+async function move(home: Home, folder: string): ReturnType<typeof begin> {
+  await withData(home, (data) => moveFiles(data, folder, async () => {}))
+  return await begin({ ...home, folder })
+}
 
 test('moved to another folder: all is there, nothing is hashed again, and the old folders are gone', async () => {
   const home = newHome()
   await whole(home)
   const folder = `${home.folder}-new`
-  const moved = await begin({ ...home, folder }, { from: [home.folder] })
+  const moved = await move(home, folder)
   assert.deepEqual([there(moved), moved.hashed], [range(0, ALL), 0])
   assert.ok(filesOf(folder, CONTENTS).equals(BYTES))
   assert.deepEqual(readdirSync(home.folder), [])
@@ -42,10 +62,10 @@ test('a move that was broken off goes on; a file of somebody else is not written
   mkdirSync(join(folder, 'torrent/in'), { recursive: true })
   renameSync(join(home.folder, 'torrent/in/0'), join(folder, 'torrent/in/0'))
   writeFileSync(join(folder, 'torrent/in/2'), 'of somebody else')
-  await assert.rejects(begin({ ...home, folder }, { from: [home.folder] }), /in\/2 is there already/)
+  await assert.rejects(move(home, folder), /in\/2: another file has that name/)
   assert.deepEqual(readdirSync(join(home.folder, 'torrent/in')), ['1', '2'])
   rmSync(join(folder, 'torrent/in/2'))
-  const moved = await begin({ ...home, folder }, { from: [home.folder] })
+  const moved = await move(home, folder)
   assert.deepEqual(there(moved), range(0, ALL))
   assert.ok(filesOf(folder, CONTENTS).equals(BYTES))
   await end(moved)
@@ -65,65 +85,79 @@ test('moved to another disk: copied, and what was broken off before the old file
   // A time that a fraction of seconds does not hold exactly.
   for (const name of readdirSync(old)) execFileSync('touch', ['-d', '@1797985098.727362693', join(old, name)])
   chmodSync(join(old, '0'), 0o640)
+  // A hard link shows the source as it was when its copy got its final name.
   const kept = `${home.folder}-kept`
   execFileSync('cp', ['-al', home.folder, kept])
-  copyFileSync(home.stateFile, `${home.stateFile}.kept`)
-  const first = await begin({ ...home, folder }, { from: [home.folder] })
+  const { ledger } = await withData(home, async (data) => data)
+  const crashed = { ...home, stateFile: `${home.stateFile}-crashed` }
+  copyFileSync(home.stateFile, crashed.stateFile)
+  await withData(home, (data) => {
+    const sync = data.ledger.sync.bind(data.ledger)
+    data.ledger.sync = async () => {
+      await sync()
+      if (!existsSync(`${crashed.stateFile}.files`))
+        copyFileSync(`${home.stateFile}.files`, `${crashed.stateFile}.files`)
+    }
+    return moveFiles(data, folder, async () => {})
+  })
+  const first = await begin({ ...home, folder })
   assert.deepEqual(there(first), range(0, ALL))
   await end(first)
   assert.deepEqual(readdirSync(home.folder), [])
   assert.equal(statSync(join(folder, 'torrent/in/0')).mode & 0o777, 0o640)
 
-  // As if the process had ended when the first copy had its name.
+  // The state after a crash between the first copy and the deletion of its source.
   rmSync(home.folder, { recursive: true })
   renameSync(kept, home.folder)
-  renameSync(`${home.stateFile}.kept`, home.stateFile)
   for (const name of ['1', '2']) rmSync(join(folder, 'torrent/in', name))
-  writeFileSync(join(folder, 'torrent/in/1.skep-part'), 'a part', { mode: 0o444 })
-  const second = await begin({ ...home, folder }, { from: [home.folder] })
+  const temporary = `.skep-${basename(ledger.pathOf(ledger.partsFile))}-1.part`
+  writeFileSync(join(folder, 'torrent/in', temporary), 'a part', { mode: 0o444 })
+  const second = await move(crashed, folder)
   assert.deepEqual(there(second), range(0, ALL))
   assert.ok(filesOf(folder, CONTENTS).equals(BYTES))
   await end(second)
   assert.deepEqual([readdirSync(home.folder), readdirSync(join(folder, 'torrent/in'))], [[], ['0', '1', '2']])
 })
 
-test('renamed: all is there under the new name, nothing is hashed again, and a broken off renaming goes on', async () => {
+test('a renamed file is not hashed again, and an interrupted rename is finished', async () => {
   const home = newHome()
   await whole(home)
-  const kept = { folder: home.folder, names: {} }
-  for (const [name, why] of [
-    ['1', /is there already/],
-    ['../x', /could/],
-    ['a/b', /could/],
-    ['', /could/],
-  ] as const)
-    assert.match(String(await renamedPath(CONTENTS, kept, 0, name)), why)
-  const path = await renamedPath(CONTENTS, kept, 0, 'new')
-  assert.equal(path, 'torrent/in/new')
-  const names = new Map([[0, 'torrent/in/new']])
-  const renamed = await begin(home, { names })
+  const rename = (name: string): Promise<unknown> =>
+    withData(home, (data) => renameTorrentFile(data, 0, name))
+  await assert.rejects(rename('1'), /the name is taken/)
+  for (const name of ['../x', 'a/b', '', '..']) await assert.rejects(rename(name), /would work/)
+  await rename('new')
+  const renamed = await begin(home)
   assert.deepEqual([there(renamed), renamed.hashed], [range(0, ALL), 0])
   await end(renamed)
   assert.deepEqual(readdirSync(join(home.folder, 'torrent/in')).sort(), ['1', '2', 'new'])
-  // The file has its third name, and the state does not know that yet.
+  // The state after a crash between the rename and its record.
+  await withData(home, ({ ledger }) => {
+    ledger.update(0, { transfer: { root: home.folder, path: 'torrent/in/last' } })
+    return ledger.commit()
+  })
   renameSync(join(home.folder, 'torrent/in/new'), join(home.folder, 'torrent/in/last'))
-  const again = await begin(home, { names: new Map([[0, 'torrent/in/last']]) })
+  const again = await begin(home)
   assert.deepEqual(there(again), range(0, ALL))
   await end(again)
 })
 
-test('removed with its data: what it made is gone, whatever else lies there stays', async () => {
+test('deleting the data leaves other files, and files behind a link that leads outside', async () => {
   const home = newHome()
   await whole(home)
+  const remove = () => withData(home, (data) => deleteFiles(data, home.folder, { adopted: true }))
   writeFileSync(join(home.folder, 'torrent/mine'), 'mine')
   const outside = `${home.folder}-outside`
   renameSync(join(home.folder, 'torrent/in'), outside)
   symlinkSync(outside, join(home.folder, 'torrent/in'))
-  await removeFiles(CONTENTS, [home.folder], home.stateFile)
+  assert.deepEqual(
+    (await remove()).kept.map(({ reason }) => reason),
+    ['outside', 'outside', 'outside'],
+  )
   assert.deepEqual(readdirSync(outside), ['0', '1', '2'])
   rmSync(join(home.folder, 'torrent/in'))
   renameSync(outside, join(home.folder, 'torrent/in'))
-  await removeFiles(CONTENTS, [home.folder], home.stateFile)
+  assert.deepEqual(await remove(), { deleted: 3, kept: [], error: null })
   assert.deepEqual(readdirSync(join(home.folder, 'torrent')), ['mine'])
 })
 

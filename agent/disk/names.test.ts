@@ -1,5 +1,4 @@
-// Names inside a torrent are anybody's text: whatever they say, files stay in their folder, each has a name
-// of its own on every system, and the same torrent always gets the same names.
+// Whatever a torrent's names are, its files stay in their directory and each gets a path of its own.
 
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync } from 'node:fs'
@@ -8,7 +7,8 @@ import { test } from 'node:test'
 import { Random } from '../../testing/random.ts'
 import type { Contents } from '../../wire/contents.ts'
 import { Disk } from './disk.ts'
-import { namesOf } from './names.ts'
+import { nameRulesAt } from './name-rules.ts'
+import { foldCase, legacyNamesOf, namesOf, POSIX_RULES, spelledPaths } from './names.ts'
 import { BLOCK, ears, newFolder, send, torrent } from './sim/torrent.ts'
 import { openStore } from './store.ts'
 
@@ -20,10 +20,48 @@ const named = (name: string, ...paths: string[][]): Contents => {
   )
   return { ...contents, name, files: contents.files.map((file, i) => ({ ...file, path: paths[i]! })) }
 }
+const WINDOWS_RULES = { ...POSIX_RULES, windows: true, fold: foldCase }
 const pathsOf = (...paths: string[][]): string[] =>
-  namesOf(named('t', ...paths)).map((path) => path.slice(1).join('/'))
+  namesOf(named('t', ...paths), WINDOWS_RULES).map((path) => path.slice(1).join('/'))
 
-test('names that mean something else than a file are mended', () => {
+test('a POSIX file system gets names as the torrent spells them, up to its own length limit', async () => {
+  const paths = [
+    'Live: 1999/Why?.flac',
+    'R.E.M./a',
+    'aux.c',
+    'Docs/a',
+    'docs/b',
+    'a\\b ',
+    `${'é'.repeat(125)}x.mkv`,
+  ]
+  const contents = named('t', ...paths.map((path) => path.split('/')), [`${'x'.repeat(300)}.mkv`])
+  const root = newFolder()
+  const found = namesOf(contents, await nameRulesAt(root, spelledPaths(contents)))
+  assert.deepEqual(
+    found.map((path) => path.slice(1).join('/')),
+    [...paths, `${'x'.repeat(251)}.mkv`],
+  )
+  assert.deepEqual(readdirSync(root), [])
+})
+
+test('torrents of earlier versions keep the names that those versions gave them', () => {
+  const paths = [
+    ['Live: 1999', 'Why?.flac'],
+    ['aux.c'],
+    ['Docs', 'a'],
+    ['docs', 'A'],
+    ['\u200ea.'],
+    [`${'x'.repeat(250)}.mkv`],
+  ]
+  assert.deepEqual(
+    legacyNamesOf(named('R.E.M.', ...paths)).map((path) => path.join('/')),
+    ['Live_ 1999/Why_.flac', '_aux.c', 'Docs/a', 'Docs/A (2)', '_a_', `${'x'.repeat(236)}.mkv`].map(
+      (path) => `R.E.M_/${path}`,
+    ),
+  )
+})
+
+test('names that are not safe on Windows are replaced there', () => {
   for (const [from, to] of [
     ['..', '__'],
     ['.', '_'],
@@ -76,12 +114,15 @@ test('whatever the names are, no path leads out of the folder, on any system, an
     const paths = Array.from({ length: 1 + random.below(6) }, () =>
       Array.from({ length: 1 + random.below(4) }, name),
     )
-    const found = namesOf(named(name(), ...paths)).map((path) => path.join('/'))
+    const found = namesOf(named(name(), ...paths), WINDOWS_RULES).map((path) => path.join('/'))
     for (const path of found)
       for (const { resolve, sep } of [posix, win32]) {
         const root = resolve(sep, 'root')
         assert.ok(resolve(root, path).startsWith(root + sep), JSON.stringify([paths, path]))
       }
+    const spelled = namesOf(named(name(), ...paths), POSIX_RULES).map((path) => path.join('/'))
+    for (const path of spelled) assert.equal(posix.resolve('/root', path), `/root/${path}`)
+    assert.equal(new Set(spelled).size, spelled.length)
     const keys = found.map((path) => path.normalize('NFKC').toLowerCase())
     assert.equal(new Set(keys).size, keys.length, JSON.stringify([paths, found]))
   }
@@ -103,5 +144,5 @@ test('a torrent that wants to write outside of its folder writes inside of it', 
   await store.close()
   await disk.close()
   assert.deepEqual([readdirSync(top), readdirSync(join(top, 'a/b'))], [['a'], ['downloads']])
-  for (const path of namesOf(contents)) assert.ok(existsSync(join(folder, ...path)))
+  for (const path of namesOf(contents, POSIX_RULES)) assert.ok(existsSync(join(folder, ...path)))
 })

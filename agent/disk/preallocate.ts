@@ -4,7 +4,7 @@
 import { type FileHandle, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { getSystemErrorName } from 'node:util'
-import { failure } from './handles.ts'
+import { failure } from './file-state.ts'
 import { openNative } from './native.ts'
 
 /** The unit of `st_blocks` (stat(2)). */

@@ -1,16 +1,13 @@
-// Before a file that has become whole is called so, it is on the disk under its name, and all of it was
-// hashed by this process: as it came, or, what an earlier run left, now, by the hashing threads. Where
-// somebody has put another file in its place, or all is to be read back, all of it is
-// (docs/decisions/0018-read-back.md). Refuses: to hold up a download, and to take a disk that is gone for a
-// wrong one.
+// The last check before a file counts as complete. The file must be synced, still have its name and the
+// torrent's length, and all of its pieces must have been hashed by this process. Pieces from an earlier run
+// are hashed now, in the background (docs/decisions/0018-read-back.md).
 
-import { chmod, lstat } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'
 import { check, type Doubt } from './check.ts'
-import { fullPath, isThere } from './handles.ts'
 import { pause } from './pause.ts'
 
-/** Between looks for a folder that is gone. */
+/** Delay before a changed file is checked again. Its disk may come back. */
 const RETRY_MS = 1000
 
 export type Proven = Omit<Doubt, 'pieces' | 'checked'> & {
@@ -21,6 +18,8 @@ export type Proven = Omit<Doubt, 'pieces' | 'checked'> & {
   readonly all: boolean
   /** Not what it was when it was written. */
   wrong(piece: number): void
+  /** Another program has changed or removed the file at `path`. The file stays unproven. */
+  changed(path: string): void
   /** Nothing more is to be read back. */
   over(): void
 }
@@ -101,9 +100,13 @@ export class Proof {
       // Small files that become whole by one piece are read together.
       await turn()
       this.reading = new Set(this.unproven)
-      const bad = await this.readBack([...this.reading].sort((a, b) => a - b))
+      const whole = [...this.reading].sort((a, b) => a - b)
+      let changed = await this.firstChanged(whole, (file) => this.flush(file))
+      const bad = changed === null ? await this.readBack(whole) : []
       if (signal.aborted) return
-      if (bad.length > 0 && !(await isThere(files.root))) {
+      if (bad.length > 0) changed = await this.firstChanged(whole, async () => true)
+      if (changed !== null) {
+        this.of.changed(files.guard.ledger.pathOf(changed))
         if (!(await pause(RETRY_MS, signal))) return
         continue
       }
@@ -117,10 +120,9 @@ export class Proof {
     const { files } = this.of
     const pieces = new Set<number>()
     for (const file of whole) {
-      const all = this.of.all || !(await this.isOurs(file))
-      if (files.layout.contents.files[file]!.executable) await makeExecutable(fullPath(files.places[file]!))
       const { first, last } = files.layout.piecesOf(file)!
-      for (let piece = first; piece <= last; piece++) if (all || !this.of.hashed(piece)) pieces.add(piece)
+      for (let piece = first; piece <= last; piece++)
+        if (this.of.all || !this.of.hashed(piece)) pieces.add(piece)
     }
     const bad: number[] = []
     let count = 0
@@ -136,32 +138,38 @@ export class Proof {
     return bad
   }
 
+  /** Returns the first file that fails `prepare` or has changed, or null. */
+  private async firstChanged(
+    files: readonly number[],
+    prepare: (file: number) => Promise<boolean>,
+  ): Promise<number | null> {
+    const { guard } = this.of.files
+    for (const file of files) if (!(await prepare(file)) || (await guard.hasChanged(file))) return file
+    return null
+  }
+
   /**
-   * What we have written is on the disk, and is the file of that name. A deleted one lives on in our hands.
+   * Syncs a complete file and applies its executable flag (BEP 47). Returns false if that or its length
+   * fails.
    */
-  private async isOurs(file: number): Promise<boolean> {
+  private async flush(file: number): Promise<boolean> {
     const { files } = this.of
+    const { guard } = files
+    const { executable, lengthBytes } = files.layout.contents.files[file]!
     try {
-      const written = await files.use(file, false, async (own) => {
-        await own.datasync()
-        return own.stat({ bigint: true })
-      })
-      const named = await files.look(file)
-      if (named?.inode === written.ino && named.sizeBytes === written.size) return true
+      if (executable && guard.ledger.files[file]!.role === 'created')
+        await guard.write(file, { matches: async () => true, apply: makeExecutable })
+      await guard.settle([file])
+      await files.sync(file)
     } catch {
-      // It is not there, or cannot be read: its pieces will say so.
+      return false
     }
-    await files.forget(file)
-    return false
+    return guard.marks[file]?.sizeBytes === BigInt(lengthBytes)
   }
 }
 
-/** For whoever may read it (BEP 47). */
-async function makeExecutable(path: string): Promise<void> {
-  try {
-    const { mode } = await lstat(path)
-    await chmod(path, mode | ((mode & 0o444) >> 2))
-  } catch {
-    // Some file systems know no such thing.
-  }
+/** Adds the execute permission wherever there is read permission. Some file systems have no permissions. */
+async function makeExecutable(file: FileHandle): Promise<void> {
+  const { mode } = await file.stat()
+  await file.chmod(mode | ((mode & 0o444) >> 2)).catch(() => {})
 }

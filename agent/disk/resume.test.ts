@@ -7,11 +7,11 @@ import { Random } from '../../testing/random.ts'
 import { type Resume, readResume, writeResume } from './resume.ts'
 import { CONTENTS } from './sim/lives.ts'
 
-const mark = { sizeBytes: 5n, mtimeNs: 2n ** 62n, ctimeNs: 7n, inode: 2n ** 63n }
+const mark = { sizeBytes: 5n, mtimeNs: 2n ** 62n, ctimeNs: 7n, inode: 2n ** 63n, links: 1n }
 const STATE: Resume = {
   have: Uint8Array.of(0xff, 0, 0b0010_0000),
   partial: new Map([[9, Uint8Array.of(0b1010_0000)]]),
-  marks: [mark, null, { ...mark, inode: 1n }, null],
+  marks: [mark, null, { ...mark, inode: 1n, links: 1n }, null],
   aside: new Set([1]),
   names: new Map([[2, 'torrent/in/zwölf']]),
   unproven: new Set([0]),

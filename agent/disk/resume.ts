@@ -1,36 +1,27 @@
-// What a torrent's storage knows over restarts, as bytes: which pieces are on disk, which blocks of pieces
-// begun, and how each file looked then, by which a change is noticed. A bencoded dictionary behind a
-// checksum. Refuses: a state of another torrent, a damaged one, and what does not fit the torrent: then the
-// files are hashed.
+// Encodes a torrent's resume data: the pieces and blocks that are on disk, and the state of each file at that
+// time. Rejects data that is damaged or belongs to another torrent; the files are then hashed instead.
 //
-// 0   8  "skepres1" 8   4  CRC-32 of the rest 12     d have, partial, marks, aside, names, unproven, extra e
+// offset  bytes
+//  0       8     "skepres1"
+//  8       4     CRC-32 of the rest
+// 12             bencoded dictionary: torrent, have, partial, marks, links, aside, names, unproven, extra
 
 import { crc32 } from 'node:zlib'
 import { type Bencode, decode, type Encodable, encode } from '../../wire/bencode.ts'
 import { type Contents, pieceBytes } from '../../wire/contents.ts'
 import { fits } from '../torrent/bits.ts'
-
-/** How a file looked; equal marks are an untouched file. 8 bytes each, big end first; 0s: not known. */
-export type Mark = {
-  readonly sizeBytes: bigint
-  readonly mtimeNs: bigint
-  /**
-   * Of the last change of anything, which no program can set: it tells also where the other time was kept.
-   */
-  readonly ctimeNs: bigint
-  readonly inode: bigint
-}
+import type { Mark } from './file-state.ts'
 
 export type Resume = {
   /** High bit first (BEP 3), as `Store.have`. */
   readonly have: Uint8Array
   /** Blocks that are on disk of pieces begun, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
-  /** One a file, and one of the file of parts; null: not there, or written while the state was. */
+  /** One for each file and one for the parts file. Null if the file was missing or must be hashed. */
   readonly marks: readonly (Mark | null)[]
   /** Files not wanted, whose shares of pieces lie in the file of parts. */
   readonly aside: ReadonlySet<number>
-  /** Files that were renamed: paths below the folder of downloads. */
+  /** Paths of renamed files, as versions up to 0.4.0 stored them. The ledger has replaced this field. */
   readonly names: ReadonlyMap<number, string>
   /** Whole files that were not yet read back and compared. */
   readonly unproven: ReadonlySet<number>
@@ -40,7 +31,10 @@ export type Resume = {
 
 const MAGIC = Buffer.from('skepres1')
 const HEAD_BYTES = MAGIC.length + 4
+/** Size, mtime, ctime and inode as big-endian 64-bit integers. All zeros stand for null. */
 const MARK_BYTES = 32
+/** The hard link count of each file is stored in one byte. */
+const MAX_LINKS = 255
 const BLOCK_BYTES = 16 * 1024
 /** Of a path that has to stay below a folder. */
 const LEADS_OUT = /^[/\\]|(^|[/\\])\.\.([/\\]|$)/
@@ -52,6 +46,7 @@ export function writeResume(contents: Contents, state: Resume): Uint8Array {
     have: state.have,
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
     marks: marksToBytes(state.marks),
+    links: Uint8Array.from(state.marks, (mark) => Math.min(MAX_LINKS, Number(mark?.links ?? 1))),
     aside: [...state.aside],
     names: [...state.names].map(([file, path]): Encodable => [file, path]),
     unproven: [...state.unproven],
@@ -94,7 +89,15 @@ function read(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume |
   const extra = json(state.get('extra'))
   if (partial === null || names === null || aside === null || unproven === null || extra === undefined)
     return null
-  return { have: Uint8Array.from(have), partial, marks: marksOf(marks), aside, names, unproven, extra }
+  return {
+    have: Uint8Array.from(have),
+    partial,
+    marks: marksOf(marks, state.get('links')),
+    aside,
+    names,
+    unproven,
+    extra,
+  }
 }
 
 /** Either hash tells the torrent; of a hybrid one, both stand here. */
@@ -149,12 +152,13 @@ function marksToBytes(marks: readonly (Mark | null)[]): Uint8Array {
   return bytes
 }
 
-function marksOf(bytes: Uint8Array): (Mark | null)[] {
+function marksOf(bytes: Uint8Array, linkCounts: Bencode | undefined): (Mark | null)[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
   return Array.from({ length: bytes.length / MARK_BYTES }, (_, i) => {
     const [sizeBytes, mtimeNs, ctimeNs, inode] = [0, 8, 16, 24].map((at) =>
       view.getBigUint64(i * MARK_BYTES + at),
     ) as [bigint, bigint, bigint, bigint]
-    return ctimeNs === 0n ? null : { sizeBytes, mtimeNs, ctimeNs, inode }
+    const links = BigInt((linkCounts instanceof Uint8Array && linkCounts[i]) || 1)
+    return ctimeNs === 0n ? null : { sizeBytes, mtimeNs, ctimeNs, inode, links }
   })
 }

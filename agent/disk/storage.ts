@@ -8,11 +8,11 @@ import { Arrivals } from './arrivals.ts'
 import type { Judge } from './digest.ts'
 import type { Disk, Sharer } from './disk.ts'
 import type { Folder } from './folder.ts'
-import { isThere } from './handles.ts'
 import type { Part } from './hashing/job.ts'
+import { FileChanged } from './ownership/guard.ts'
 import { pause } from './pause.ts'
 import { Proof } from './proof.ts'
-import type { Mark, Resume } from './resume.ts'
+import type { Resume } from './resume.ts'
 import { Served } from './served.ts'
 
 /** Of a disk that refuses. */
@@ -33,6 +33,8 @@ export type StoreEvents = {
   /** Nothing can be written: full, gone, not allowed. What is under way waits. */
   failed(reason: string): void
   ready(): void
+  /** Another program has changed or removed `path`. Access to it waits until the store is opened again. */
+  changed(path: string): void
   /** All files that had become whole were read back. */
   proven(): void
   /** So many pieces may be on their way in at once. */
@@ -42,7 +44,7 @@ export type StoreEvents = {
 class Closed extends Error {}
 
 /** What was found when the storage was opened, and who judged it. */
-export type Found = Pick<Resume, 'have' | 'partial' | 'marks' | 'unproven' | 'extra'> & {
+export type Found = Pick<Resume, 'have' | 'partial' | 'unproven' | 'extra'> & {
   readonly judge: Judge
   /** Pieces that were hashed to find it out, high bit first. */
   readonly hashed: Uint8Array
@@ -70,7 +72,6 @@ export class Store implements Sharer {
   /** Pieces that this process has hashed. */
   private readonly hashed: Uint8Array
   private missing: number
-  private readonly marks: (Mark | null)[]
   private saving: Promise<void> = Promise.resolve()
   private saveAt: { readonly atMs: number; readonly timer: NodeJS.Timeout } | null = null
   /** Writes that the disk refused and that are tried again. */
@@ -83,7 +84,6 @@ export class Store implements Sharer {
     this.hashed = found.hashed
     this.partial = found.partial
     this.extra = found.extra
-    this.marks = [...found.marks]
     this.missing = contents.piecesCount - onesIn(found.have)
     this.disk = disk
     this.on = on
@@ -111,6 +111,7 @@ export class Store implements Sharer {
       hashed: (piece: number) => hasBit(this.hashed, piece),
       all: disk.recheckAll,
       wrong: (piece: number) => this.lose(piece, 'it reads back as other bytes than were written'),
+      changed: on.changed,
       over: () => {
         this.changed(SAVE_WHOLE_MS)
         on.proven()
@@ -198,8 +199,15 @@ export class Store implements Sharer {
   async skip(files: ReadonlySet<number>): Promise<void> {
     const back = await this.files.skip(files, (piece) => this.has(piece) || this.arrivals.knows(piece))
     await this.save()
-    await this.files.removeParts()
+    if (this.files.aside.size === 0) await this.files.quietly(() => this.files.guard.deletePartsFile())
     this.proof.back(back)
+  }
+
+  /** Checks up to `limit` files for changes by other programs. See `FileGuard.scan` for the result. */
+  async scan(limit: number): Promise<number> {
+    const { checked, changed } = await this.files.guard.scan(limit)
+    if (changed !== null && !this.closing.signal.aborted) this.on.changed(changed)
+    return checked
   }
 
   /**
@@ -214,14 +222,24 @@ export class Store implements Sharer {
   /** Ends what waits for a disk; what is being hashed or written comes to its end, and the state is saved. */
   async close(): Promise<void> {
     this.closing.abort()
+    this.files.guard.stop()
     this.disk.leave(this)
     await this.arrivals.rest()
     await this.proof.rest()
-    await this.save().catch(() => {})
+    await this.saveAndRelease().catch(() => {})
     if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
     this.served.clear(null)
     this.arrivals.clear()
     await this.files.close()
+  }
+
+  /** Saves for the last time. Afterward the marks explain every file, so no file is dirty any more. */
+  private async saveAndRelease(): Promise<void> {
+    await this.save()
+    const { ledger } = this.files.guard
+    if (this.keeper === null || this.files.dirty.size > 0) return
+    for (const file of ledger.files.keys()) ledger.update(file, { dirty: undefined })
+    await ledger.commit()
   }
 
   private has(piece: number): boolean {
@@ -253,15 +271,18 @@ export class Store implements Sharer {
     )
   }
 
-  /** Waits for a folder that is gone; a file that is, or is damaged, is another matter. */
+  /** Waits if the file or its directory has changed. Other errors, such as a bad sector, are thrown. */
   private read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     return this.persist(
       () => this.files.read(offsetBytes, views),
-      async () => !(await isThere(this.files.root)),
+      async (error) => error instanceof FileChanged || !(await this.files.guard.isRootThere()),
     )
   }
 
-  private async persist(work: () => Promise<void>, waits: () => boolean | Promise<boolean>): Promise<void> {
+  private async persist(
+    work: () => Promise<void>,
+    waits: (error: Error) => boolean | Promise<boolean>,
+  ): Promise<void> {
     let waiting = false
     try {
       for (;;) {
@@ -270,7 +291,8 @@ export class Store implements Sharer {
           (reason: Error) => reason,
         )
         if (error === null) return
-        if (!(await waits())) throw error
+        if (!(await waits(error))) throw error
+        if (error instanceof FileChanged && !this.closing.signal.aborted) this.on.changed(error.path)
         if (!waiting && this.refused++ === 0) this.on.failed(describe(error))
         waiting = true
         if (!(await pause(RETRY_MS, this.closing.signal))) throw new Closed('closed while the disk refused')
@@ -293,36 +315,37 @@ export class Store implements Sharer {
     this.saveAt = { atMs, timer: timer.unref() }
   }
 
-  /** Data first, then how its files look, then the state; who was written meanwhile is no longer known. */
+  /** Syncs the data, then the ledger, then writes the resume data. */
   private async saveNow(): Promise<void> {
     if (this.keeper === null) return
-    const partial = await this.arrivals.settle(this.refused === 0)
-    const written = [...this.files.dirty]
-    this.files.dirty.clear()
+    const { files, arrivals } = this
+    const { guard } = files
+    const partial = await arrivals.settle(this.refused === 0).catch(() => arrivals.settle(false))
+    await guard.settle()
+    // A file that is written from here on no longer matches its saved mark, so the next start hashes it.
+    const marks = [...guard.marks]
     const have = Uint8Array.from(this.have)
     const unproven = new Set(this.proof.unproven)
+    const aside = new Set(files.aside)
+    const written = [...files.dirty]
+    files.dirty.clear()
     try {
-      for (const place of written) await this.files.sync(place)
-      for (const place of written) this.marks[place] = await this.look(place)
+      for (const file of written) await files.sync(file)
     } catch (error) {
-      for (const place of written) this.files.dirty.add(place)
+      for (const file of written) files.dirty.add(file)
       throw error
     }
-    const marks = this.marks.map((mark, place) => (this.files.dirty.has(place) ? null : mark))
-    if (this.files.dirty.size > 0) this.changed(SAVE_MS)
-    const { aside, names } = this.files
-    await this.keeper.write({ have, partial, marks, aside, names, unproven, extra: this.keeper.extra() })
-  }
-
-  /** A file that was deleted lives on for who has it open, and takes what is written with it in the end. */
-  private async look(place: number): Promise<Mark | null> {
-    const mark = await this.files.look(place)
-    if (mark !== null || !(await isThere(this.files.root))) return mark
-    await this.files.forget(place)
-    const pieces = place < this.files.layout.contents.files.length ? this.files.layout.piecesOf(place) : null
-    if (pieces !== null)
-      for (let piece = pieces.first; piece <= pieces.last; piece++) this.lose(piece, 'its file was removed')
-    return null
+    if (files.dirty.size > 0) this.changed(SAVE_MS)
+    await guard.ledger.sync()
+    await this.keeper.write({
+      have,
+      partial,
+      marks,
+      aside,
+      names: new Map(),
+      unproven,
+      extra: this.keeper.extra(),
+    })
   }
 }
 

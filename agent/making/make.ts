@@ -7,12 +7,16 @@ import type { Hash } from '../../wire/contents.ts'
 import { NODE_BYTES } from '../../wire/merkle.ts'
 import { type Metainfo, readMetainfo } from '../../wire/metainfo.ts'
 import { hashPieces } from '../disk/check.ts'
+import { filesAt } from '../disk/file-state.ts'
 import { Folder } from '../disk/folder.ts'
-import { Handles, rootAt } from '../disk/handles.ts'
+import { Handles } from '../disk/handles.ts'
 import { SUM_BYTES } from '../disk/hashing/job.ts'
 import type { HashPool } from '../disk/hashing/pool.ts'
 import { Layout } from '../disk/layout.ts'
-import { namesOf } from '../disk/names.ts'
+import { FileGuard } from '../disk/ownership/guard.ts'
+import { Ledger } from '../disk/ownership/ledger.ts'
+import { defaultPaths } from '../disk/ownership/place.ts'
+import { Registry } from '../disk/ownership/registry.ts'
 import { findFiles, type Source, sourceAt, Unfit } from './files.ts'
 import { faultOfPieceLength, layOut, pieceLengthFor, torrentOf, type Version, type Words } from './info.ts'
 
@@ -89,9 +93,9 @@ async function make(making: Making): Promise<Made> {
   if (!read.ok) throw new Unfit(`no torrent can be made of ${path}: ${read.reason}`)
   const { metainfo } = read
   const real = [...metainfo.files.keys()].filter((file) => !metainfo.files[file]!.padding)
-  const usual = namesOf(metainfo)
+  const usual = await defaultPaths(metainfo, dirname(path))
   const elsewhere = real.map((file, i) => [file, whole[i]!] as const)
-  const names = new Map(elsewhere.filter(([file, where]) => join(...usual[file]!) !== where))
+  const names = new Map(elsewhere.filter(([file, where]) => usual[file] !== where))
   return { ok: true, bytes, metainfo, folder: dirname(path), names, leftOut: sources.leftOut }
 }
 
@@ -129,7 +133,15 @@ async function hashAll(
   const real = [...files.keys()].filter((file) => !files[file]!.padding)
   const names = new Map(real.map((file, i) => [file, whole[i]!]))
   const handles = new Handles(OPEN_FILES_MOST)
-  const folder = new Folder(layout, handles, await rootAt(dirname(path)), { aside: new Set(), names })
+  const ledger = new Ledger(layout.contents, null)
+  ledger.files = files.map((_, file) => ({
+    root: dirname(path),
+    path: names.get(file) ?? '',
+    role: 'published',
+  }))
+  const marks = await filesAt(files.map((_, file) => ledger.pathOf(file)))
+  const guard = new FileGuard({ ledger, registry: new Registry(), handles, rootId: '', marks })
+  const folder = new Folder(layout, { handles, preallocate: null }, guard)
   let [done, told] = [0, 0]
   let unread = -1
   await hashPieces({

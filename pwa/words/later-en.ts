@@ -67,6 +67,7 @@ export const laterEn = {
     complete: 'Complete',
     failed: 'Stopped:',
     moved: 'Moved to',
+    conflict: 'Name conflict:',
     disk: 'The disk refuses:',
     ready: 'The disk is there again',
     wrong: 'A piece was wrong, and is fetched again',

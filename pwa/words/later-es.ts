@@ -66,6 +66,7 @@ export const laterEs: LaterWords = {
     complete: 'Completo',
     failed: 'Detenido:',
     moved: 'Movido a',
+    conflict: 'Conflicto de nombres:',
     disk: 'El disco se niega:',
     ready: 'El disco vuelve a estar disponible',
     wrong: 'Una pieza era incorrecta y se pide de nuevo',

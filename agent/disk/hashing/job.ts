@@ -7,7 +7,7 @@ import { merkleRoot, NODE_BYTES, widthOf } from '../../../wire/merkle.ts'
 import { lanesCount, leavesAtOnce, sumsOf } from './lanes.ts'
 
 export type HashJob = {
-  /** What the run is made of, in order; `file` is an open file's number, null stands for zeros. */
+  /** The parts of the run, in order. */
   readonly parts: readonly Part[]
   /** The last piece may be shorter. */
   readonly pieceLengthBytes: number
@@ -16,7 +16,8 @@ export type HashJob = {
 }
 
 export type Part = {
-  readonly file: number | null
+  /** A file descriptor, bytes that were already read, or null for zeros. */
+  readonly file: number | Uint8Array | null
   readonly offsetBytes: number
   readonly lengthBytes: number
 }
@@ -149,6 +150,7 @@ class Reader {
       const length = Math.min(into.length - done, lengthBytes - this.read)
       const view = into.subarray(done, done + length)
       if (file === null) view.fill(0)
+      else if (typeof file !== 'number') view.set(file.subarray(this.read, this.read + length))
       else whole = readWhole(file, view, offsetBytes + this.read) && whole
       done += length
       if (file !== null) this.filledBytes = done

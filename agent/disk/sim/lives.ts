@@ -5,7 +5,9 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { Random } from '../../../testing/random.ts'
 import { Disk } from '../disk.ts'
-import { openStore, type Store, type StoreOptions } from '../store.ts'
+import type { TorrentData } from '../ownership/inspect.ts'
+import { Ledger } from '../ownership/ledger.ts'
+import { loadData, openStore, type Store, type StoreOptions } from '../store.ts'
 import { BLOCK, ears, type Heard, KIB, newFolder, send, torrent } from './torrent.ts'
 
 export const PIECE = 64 * KIB
@@ -18,7 +20,7 @@ export const ALL = CONTENTS.piecesCount
 export type Home = { readonly folder: string; readonly stateFile: string }
 export const newHome = (): Home => {
   const top = newFolder()
-  return { folder: join(top, 'downloads'), stateFile: join(top, 'state/one') }
+  return { folder: join(top, 'downloads'), stateFile: join(top, 'state') }
 }
 
 export type Opened = {
@@ -36,9 +38,37 @@ export async function begin(
 ): Promise<Opened> {
   const heard = ears()
   let hashed = 0
-  const progress = (): unknown => hashed++
-  const store = await openStore(CONTENTS, folder, disk, heard, { stateFile, progress, ...options })
+  // The progress of a copy is in bytes, so its total is larger.
+  const progress = (_: number, total: number): unknown => total <= ALL && hashed++
+  const store = await openStore(CONTENTS, folder, disk, heard, {
+    stateFile,
+    ledger: await ledgerOf(stateFile),
+    progress,
+    ...options,
+  })
   return { store, disk, heard, hashed }
+}
+
+async function ledgerOf(stateFile: string): Promise<Ledger> {
+  const ledger = new Ledger(CONTENTS, `${stateFile}.files`)
+  await ledger.load()
+  return ledger
+}
+
+/** Runs `work` on the files of the closed torrent, as a new process would. */
+export async function withData<T>(
+  { stateFile }: Home,
+  work: (data: TorrentData) => Promise<T>,
+  options: StoreOptions = {},
+): Promise<T> {
+  const disk = new Disk()
+  try {
+    return await work(
+      await loadData(CONTENTS, disk, { stateFile, ledger: await ledgerOf(stateFile), ...options }),
+    )
+  } finally {
+    await disk.close()
+  }
 }
 
 export async function end({ store, disk }: Opened): Promise<void> {

@@ -83,7 +83,7 @@ export function ears(): Heard {
     if (one !== undefined) return Promise.resolve(one)
     return new Promise((resolve) => waiting.set(kind, [...(waiting.get(kind) ?? []), resolve]))
   }
-  const kinds = ['verified', 'loaded', 'lost', 'failed', 'ready', 'proven', 'buffers']
+  const kinds = ['verified', 'loaded', 'lost', 'failed', 'ready', 'changed', 'proven', 'buffers']
   return { ...Object.fromEntries(kinds.map((k) => [k, hear(k)])), next } as unknown as Heard
 }
 

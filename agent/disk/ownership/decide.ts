@@ -1,0 +1,96 @@
+// Decides what a torrent may do with the file that it finds at one of its paths. This module is pure; the
+// facts come from inspect.ts.
+
+import { type FileState, hasId, isUnchanged, type Mark, sameSizeAndTime } from '../file-state.ts'
+import { type FileRecord, isWritable, type Role } from './ledger.ts'
+
+/** What the pieces that overlap a file reveal about it. */
+export type Evidence = {
+  /** At least one piece passes its hash check. */
+  verified: boolean
+  /** At least one piece does not pass, possibly because of another file. */
+  incomplete: boolean
+  /** A piece that lies entirely within this file fails. */
+  differs: boolean
+  /** A piece that passed at the last save no longer does. `proven` means that no missing file explains it. */
+  lost: 'no' | 'maybe' | 'proven'
+  /** A failing piece has bytes other than zero in this file. */
+  nonzero: boolean
+  /** Such a piece was not a partial piece at the last save. */
+  unrecorded: boolean
+  /** Such a piece cannot be the result of an interrupted write. */
+  foreign: boolean
+}
+
+export type Facts = {
+  readonly record: Pick<FileRecord, 'role' | 'id' | 'dirty'>
+  /** The file's length in the torrent. */
+  readonly lengthBytes: number
+  /** The file at the last save of the resume data, or null if that is not known. */
+  readonly saved: Mark | null
+  readonly now: FileState
+  readonly evidence: Evidence
+  /** The file is a plain, writable file in an allowed directory, and no other torrent uses it. */
+  readonly exclusive: boolean
+  /** Some piece of the torrent passes in the existing files. */
+  readonly related: boolean
+  /** The path was reserved for this torrent before the file appeared. */
+  readonly reserved: boolean
+  /** The user allows the agent to overwrite existing files. */
+  readonly overwrite: boolean
+}
+
+/**
+ * The file's role, or one of two errors. `conflict`: the torrent must continue under another name. `changed`:
+ * a published file no longer has the torrent's data.
+ */
+export type Decision = Exclude<Role, 'none' | 'legacy'> | 'conflict' | 'changed'
+
+export function decide(facts: Facts): Decision {
+  const { record, now, evidence, exclusive } = facts
+  const length = BigInt(facts.lengthBytes)
+  const complete = now.sizeBytes === length && !evidence.incomplete
+  if (record.role === 'published') return complete ? 'published' : 'changed'
+  if (isStillOwned(facts)) return record.role as Decision
+  if (complete) return 'adopted'
+  if (facts.overwrite && exclusive) return record.role === 'created' ? 'created' : 'overwrite'
+  if (now.sizeBytes > length) return 'conflict'
+  // A crash between the creation of a file and its ledger record leaves an empty file.
+  if (record.role === 'none' && facts.reserved && now.sizeBytes === 0n && exclusive) return 'created'
+  const looksLikeDownload = facts.related || now.sizeBytes === length
+  if (!evidence.nonzero && looksLikeDownload && exclusive && now.links === 1n) return 'resumed'
+  // Only pieces that it shares with other files fail. Downloaded data is compared with it, never written.
+  return now.sizeBytes === length && !evidence.differs ? 'adopted' : 'conflict'
+}
+
+/** True if the file is still the one that the agent was writing, and holds no data from another program. */
+function isStillOwned({ record, saved, now, evidence, lengthBytes }: Facts): boolean {
+  if (!isWritable(record.role) || now.symlink || now.sizeBytes > BigInt(lengthBytes)) return false
+  if (isUnchanged(saved, now)) return true
+  const untouched = sameSizeAndTime(saved, now)
+  if (!untouched && !hasId(now, record.id)) return false
+  if (!untouched && !record.dirty) return evidence.lost === 'no' && !evidence.unrecorded && !evidence.foreign
+  // A crash, a remount or a change of permissions. The file may hold writes that were never recorded.
+  return evidence.lost !== 'proven' && (record.role === 'overwrite' || !evidence.foreign)
+}
+
+/** What the state of a version without a ledger says about a torrent. */
+export type LegacyHistory = {
+  /** Milliseconds since the Unix epoch. */
+  readonly addedAt: number
+  readonly downloadedBytes: number
+}
+
+/** File timestamps come from a coarse clock that lags by up to one kernel tick. */
+const CLOCK_LAG_MS = 10
+
+/**
+ * True if a version without a ledger created the file. The torrent must have downloaded data, and the file
+ * must have been created and modified after the torrent was added. `incomplete` stands in for the byte count,
+ * which those versions only saved every five minutes.
+ */
+export function isLegacyDownload(now: FileState, history: LegacyHistory, incomplete: boolean): boolean {
+  const addedNs = BigInt(Math.floor(history.addedAt) - CLOCK_LAG_MS) * 1_000_000n
+  const isNewer = now.mtimeNs >= addedNs && (now.createdNs === 0n || now.createdNs >= addedNs)
+  return isNewer && (history.downloadedBytes > 0 || incomplete)
+}

@@ -1,0 +1,239 @@
+// Compares a torrent's files with its ledger and resume data, hashes what has changed, and decides what the
+// torrent may do with each file. Opening, moving and removing a torrent all start with an inspection.
+
+import { join } from 'node:path'
+import { bytesOfBits, hasBit, setBit } from '../../torrent/bits.ts'
+import { hashPieces } from '../check.ts'
+import type { Judge } from '../digest.ts'
+import type { Disk } from '../disk.ts'
+import { directoryId, type FileState, filesAt, hasId, isUnchanged } from '../file-state.ts'
+import { Folder } from '../folder.ts'
+import type { Layout } from '../layout.ts'
+import type { Resume } from '../resume.ts'
+import { trust } from '../trust.ts'
+import { type Decision, decide, type Facts, isLegacyDownload, type LegacyHistory } from './decide.ts'
+import { EvidenceReader } from './evidence.ts'
+import { FileGuard } from './guard.ts'
+import { isWritable, type Ledger } from './ledger.ts'
+import { Paths } from './paths.ts'
+import { parentsOf } from './registry.ts'
+
+/** A torrent's data, and what is needed to check it. */
+export type TorrentData = {
+  readonly layout: Layout
+  readonly ledger: Ledger
+  readonly disk: Disk
+  readonly judge: Judge
+  /** The resume data, or null if there is none. */
+  readonly saved: Resume | null
+  /** Replaces the stored resume data. */
+  readonly save: (state: Resume) => Promise<void>
+  /** Needed for files with the role `legacy`. */
+  readonly history: LegacyHistory | null
+  readonly signal: AbortSignal
+  /** Reports hashed pieces or copied bytes. */
+  readonly progress: (done: number, total: number) => void
+}
+
+export type InspectOptions = {
+  /** Hash all files, even those that look unchanged. */
+  readonly recheck?: boolean
+  /** The user allows the agent to overwrite existing files. */
+  readonly overwrite?: boolean
+  /** The torrent was just made from these files, so they need no hashing. */
+  readonly justHashed?: boolean
+  /** Selects the files that need a decision. The other existing files count as `adopted`. */
+  readonly only?: (file: number) => boolean
+}
+
+/** `missing`: the file held verified data and is gone. `absent`: there is no file, and nothing was lost. */
+export type Verdict = Decision | 'missing' | 'absent'
+
+export type Inspection = {
+  /** By file, with the parts file last. */
+  readonly states: readonly (FileState | null)[]
+  readonly verdicts: readonly Verdict[]
+  /** Files that overlap at least one verified piece. */
+  readonly verified: ReadonlySet<number>
+  /** The verified pieces, high bit first. */
+  readonly have: Uint8Array
+  /** The pieces that this inspection hashed and found correct. */
+  readonly hashed: Uint8Array
+  readonly partial: Map<number, Uint8Array>
+}
+
+/** Reads only. `recordVerdicts` stores the result. */
+export async function inspect(data: TorrentData, options: InspectOptions = {}): Promise<Inspection> {
+  const { layout, ledger, disk, saved } = data
+  const { files } = layout.contents
+  const isUnused = (file: number): boolean => files[file]?.padding === true || saved?.aside.has(file) === true
+  const states = await filesAt(ledger.files.map((_, file) => (isUnused(file) ? null : ledger.pathOf(file))))
+  const parts = states[ledger.partsFile]!
+  if (parts !== null && !ownsPartsFile(data, parts)) states[ledger.partsFile] = null
+  const rootId = (await directoryId(ledger.root)) ?? ''
+  const guard = new FileGuard({
+    ledger,
+    registry: disk.registry,
+    handles: disk.handles,
+    rootId,
+    marks: states,
+  })
+  const folder = new Folder(layout, disk, guard, saved?.aside)
+  try {
+    const { have, hashed, partial, failed } = await hashChanged(data, folder, states, options)
+    const isKnown = data.judge.knows
+    const reader = new EvidenceReader({
+      files: folder,
+      states,
+      saved,
+      have,
+      failed,
+      isKnown,
+      signal: data.signal,
+    })
+    const facts = await gatherFacts(data, reader, states, options)
+    const verified = new Set(facts.keys().filter((file) => facts.get(file)!.evidence.verified))
+    const verdicts = states.map((now, file): Verdict => {
+      if (now === null) return !isUnused(file) && heldData(data, file) ? 'missing' : 'absent'
+      if (file === ledger.partsFile) return 'created'
+      const known = facts.get(file)!
+      if (options.only?.(file) === false || isUntouchedAdoption(known, options)) return 'adopted'
+      return decide({ ...known, related: verified.size > 0 })
+    })
+    return { states, verdicts, verified, have, hashed, partial }
+  } finally {
+    await folder.close()
+  }
+}
+
+/**
+ * Stores each file's new role in the ledger. A file in conflict is released: the torrent has no claim on it.
+ */
+export async function recordVerdicts(
+  { ledger, disk }: TorrentData,
+  { states, verdicts }: Inspection,
+): Promise<void> {
+  for (const [file, verdict] of verdicts.entries()) {
+    const record = ledger.files[file]!
+    if (verdict === 'conflict' || (verdict === 'absent' && record.role === 'legacy'))
+      ledger.update(file, { role: 'none', id: undefined, dirty: undefined })
+    else if (verdict !== 'missing' && verdict !== 'absent' && verdict !== 'changed') {
+      const now = states[file]!
+      const mayBeTorn = record.role === 'legacy' || disk.registry.coWriter(ledger, file, now) !== undefined
+      if (mayBeTorn && isWritable(verdict)) ledger.update(file, { dirty: true })
+      if (record.role === 'legacy' && verdict === 'created')
+        for (const parent of parentsOf(record.path)) ledger.directories.add(join(record.root, parent))
+      ledger.update(file, { role: verdict, id: now.id })
+    }
+  }
+  ledger.placed = true
+  await ledger.commit()
+}
+
+const isUntouchedAdoption = ({ record, saved, now }: Facts, { recheck }: InspectOptions): boolean =>
+  record.role === 'adopted' && recheck !== true && isUnchanged(saved, now)
+
+function ownsPartsFile({ ledger, saved }: TorrentData, now: FileState): boolean {
+  const { role, id } = ledger.files[ledger.partsFile]!
+  if (now.symlink || role === 'none') return false
+  return role === 'legacy' || hasId(now, id) || now.mtimeNs === saved?.marks[ledger.partsFile]?.mtimeNs
+}
+
+/** True if the torrent cannot simply create the file again. */
+function heldData({ layout, ledger, saved }: TorrentData, file: number): boolean {
+  if (file === ledger.partsFile) return false
+  if (ledger.files[file]!.role === 'published') return true
+  const pieces = layout.piecesOf(file)
+  if (pieces === null || saved === null) return false
+  for (let piece = pieces.first; piece <= pieces.last; piece++) if (hasBit(saved.have, piece)) return true
+  return false
+}
+
+async function hashChanged(
+  { layout, disk, judge, saved, signal, progress }: TorrentData,
+  files: Folder,
+  states: readonly (FileState | null)[],
+  { recheck, justHashed, only }: InspectOptions,
+): Promise<Pick<Inspection, 'have' | 'hashed' | 'partial'> & { readonly failed: Map<number, string> }> {
+  const trusted = recheck && saved !== null ? { ...saved, marks: states.map(() => null) } : saved
+  const { have, partial, doubtful } = trust(layout, trusted, states)
+  const hashed = new Uint8Array(bytesOfBits(layout.contents.piecesCount))
+  const failed = new Map<number, string>()
+  if (justHashed) {
+    for (const piece of doubtful) setBit(have, piece)
+    return { have, hashed, partial, failed }
+  }
+  const pieces = only === undefined ? doubtful : doubtful.filter((piece) => layout.filesOf(piece).some(only))
+  let count = 0
+  const onHash = (piece: number, hash: Uint8Array | null): void => {
+    if (judge.right(piece, hash)) {
+      setBit(have, piece)
+      setBit(hashed, piece)
+      partial.delete(piece)
+    } else if (hash !== null) failed.set(piece, hash.toBase64())
+    progress(++count, pieces.length)
+  }
+  await hashPieces({ files, pool: disk.hashing, pieces, sums: judge.sums, signal, hashed: onHash })
+  signal.throwIfAborted()
+  return { have, hashed, partial, failed }
+}
+
+/** Returns the facts on each existing file of the torrent. */
+async function gatherFacts(
+  data: TorrentData,
+  reader: EvidenceReader,
+  states: readonly (FileState | null)[],
+  options: InspectOptions,
+): Promise<Map<number, Facts>> {
+  const { layout, ledger, disk, saved } = data
+  const facts = new Map<number, Facts>()
+  /** Files that could become writable. */
+  const candidates = new Map<number, FileState>()
+  for (const [file, { lengthBytes }] of layout.contents.files.entries()) {
+    const now = states[file]!
+    if (now === null) continue
+    const mark = saved?.marks[file] ?? null
+    const { role } = ledger.files[file]!
+    const isSettled = isUnchanged(mark, now) && (isWritable(role) || (role === 'adopted' && !options.recheck))
+    const read = !isSettled && role !== 'published' && options.only?.(file) !== false
+    const evidence = await reader.about(file, read)
+    facts.set(file, {
+      record: effectiveRecord(data, file, now, evidence.incomplete),
+      lengthBytes,
+      saved: mark,
+      now,
+      evidence,
+      exclusive: false,
+      related: false,
+      reserved: ledger.placed,
+      overwrite: options.overwrite === true,
+    })
+    const isComplete = !evidence.incomplete && now.sizeBytes === BigInt(lengthBytes)
+    if (read && !isComplete && !now.symlink && (now.mode & 0o222) !== 0) candidates.set(file, now)
+  }
+  const users = await disk.registry.usersOf(ledger, candidates)
+  const paths = new Paths(ledger, disk.registry)
+  for (const file of candidates.keys())
+    if (!users.has(file) && (await paths.mayWrite(ledger.files[file]!)))
+      facts.set(file, { ...facts.get(file)!, exclusive: true })
+  return facts
+}
+
+/** Returns the record to decide by. It resolves the role `legacy` and lets a torrent join a co-writer. */
+function effectiveRecord(
+  data: TorrentData,
+  file: number,
+  now: FileState,
+  incomplete: boolean,
+): Facts['record'] {
+  const { ledger, disk, history } = data
+  const record = ledger.files[file]!
+  if (record.role === 'legacy') {
+    const created = history !== null && isLegacyDownload(now, history, incomplete)
+    return created ? { role: 'created', id: now.id, dirty: true } : { role: 'adopted' }
+  }
+  const joins = isWritable(record.role) || (incomplete && record.role !== 'published')
+  const mayHaveCoWriter = joins && !isUnchanged(data.saved?.marks[file] ?? null, now)
+  const coWriter = mayHaveCoWriter ? disk.registry.coWriter(ledger, file, now) : undefined
+  return coWriter === undefined ? record : { ...coWriter.files[file]!, dirty: true }
+}
