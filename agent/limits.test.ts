@@ -10,7 +10,7 @@ import { type Encodable, encode } from '@skep/wire/bencode.ts'
 import { METAINFO_LIMITS } from '@skep/wire/contents.ts'
 import { readMagnet } from '@skep/wire/magnet.ts'
 import type { Ask, Link } from './client/link.ts'
-import { namesOf } from './disk/names.ts'
+import { namesOf, POSIX_RULES } from './disk/names.ts'
 import { hash, readTorrent } from './sources.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
@@ -119,7 +119,7 @@ test('an irregular torrent is downloaded inside its folder, and keeps its info-h
   const files = [{ length: DATA.length, path: ['', '..', 'a'] }]
   const info = encode({ ...INFO, name: '../AC/DC', length: undefined, files })
   const bytes = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e\r\n')])
-  const path = join('files', ...namesOf(readTorrent(bytes).file!.contents)[0]!)
+  const path = join('files', ...namesOf(readTorrent(bytes).file!.contents, POSIX_RULES)[0]!)
   assert.equal(path.split(sep).length, 4)
   await mkdir(dirname(join(here, path)), { recursive: true })
   await writeFile(join(here, path), DATA)

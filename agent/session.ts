@@ -13,7 +13,6 @@ import { Entry } from './entry.ts'
 import { readWhole, writeWhole } from './files.ts'
 import { type Kept, NOTHING_SAID, withTrackers, withWebSeeds } from './kept.ts'
 import { STOPS } from './refusals.ts'
-
 import { keptFiles } from './rows.ts'
 import type { Shared } from './shared.ts'
 import { type Found, readTorrent, STORED_LIMITS } from './sources.ts'
