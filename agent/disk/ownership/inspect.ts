@@ -110,7 +110,7 @@ export async function inspect(data: TorrentData, options: InspectOptions = {}): 
  * Stores each file's new role in the ledger. A file in conflict is released: the torrent has no claim on it.
  */
 export async function recordVerdicts(
-  { ledger, disk }: TorrentData,
+  { ledger, disk, saved }: TorrentData,
   { states, verdicts }: Inspection,
 ): Promise<void> {
   for (const [file, verdict] of verdicts.entries()) {
@@ -119,8 +119,11 @@ export async function recordVerdicts(
       ledger.update(file, { role: 'none', id: undefined, dirty: undefined })
     else if (verdict !== 'missing' && verdict !== 'absent' && verdict !== 'changed') {
       const now = states[file]!
-      const mayBeTorn = record.role === 'legacy' || disk.registry.coWriter(ledger, file, now) !== undefined
-      if (mayBeTorn && isWritable(verdict)) ledger.update(file, { dirty: true })
+      const mayBeTorn = (): boolean =>
+        record.role === 'legacy' ||
+        (!isUnchanged(saved?.marks[file] ?? null, now) &&
+          disk.registry.coWriter(ledger, file, now) !== undefined)
+      if (isWritable(verdict) && mayBeTorn()) ledger.update(file, { dirty: true })
       if (record.role === 'legacy' && verdict === 'created')
         for (const parent of parentsOf(record.path)) ledger.directories.add(join(record.root, parent))
       ledger.update(file, { role: verdict, id: now.id })
