@@ -94,9 +94,9 @@ test('`publish` includes passkeys only when asked, also for a torrent that it pu
       })
       const file = await readFile(result.torrent, 'latin1')
       assert.deepEqual([file.includes(KEY), result.magnet.includes(KEY)], [tickets, tickets])
-      assert.deepEqual([file.includes(PLAIN), file.includes('Mine')], [tickets || !isPrivate, true])
+      assert.deepEqual([file.includes(PLAIN), file.includes('Mine')], [true, true])
       assert.doesNotMatch(result.magnet, /btmh/, 'the default is v1')
-      assert.equal(result.ticketsLeftOut, tickets ? 0 : PERSONAL.length + Number(isPrivate))
+      assert.equal(result.ticketsLeftOut, tickets ? 0 : PERSONAL.length)
       const full = await link.ask({ command: 'export', torrent: result.infoHash, tickets: true })
       for (const url of PERSONAL) assert.ok(atob(full.torrent).includes(url), url)
     }

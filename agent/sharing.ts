@@ -21,7 +21,7 @@ export type Original = {
   readonly contents: Contents
   /** The announce URLs, which replace those in the file. */
   readonly tiers: Kept['tiers']
-  /** True if this agent created the file: its comment is the user's own text. */
+  /** True if this agent created the file: its comment and tracker URLs are the user's own text. */
   readonly isOwn: boolean
 }
 
@@ -32,14 +32,15 @@ export type Sharing = Pick<Exported, 'magnet' | 'ticketsLeftOut' | 'fieldsLeftOu
 /**
  * Returns the torrent as others may have it; the info-hash never changes. Unless `withPasskeys` is set:
  *
- * - A private torrent (BEP 27) loses all tracker URLs. A public one keeps those that `shareableUrl` accepts.
+ * - A private torrent (BEP 27) loses all tracker URLs, unless `isOwn` is set: it has no other way to find
+ *   peers. All other torrents keep the URLs that `shareableUrl` accepts.
  * - A private torrent, or one that lost a tracker URL, also loses its web seeds, comment and unknown fields.
  */
 export function share({ bytes, contents, tiers, isOwn }: Original, withPasskeys: boolean): Sharing {
   const decoded = decodeMembers(bytes, STORED_LIMITS)
   if (!decoded.ok) throw new RangeError(decoded.reason)
   const shared = (url: string): string | null =>
-    withPasskeys ? url : contents.private ? null : shareableUrl(url)
+    withPasskeys ? url : contents.private && !isOwn ? null : shareableUrl(url)
   const sharedTiers = tiers
     .map((urls) => urls.flatMap((url) => shared(url) ?? []))
     .filter((urls) => urls.length)
