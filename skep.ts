@@ -1,6 +1,6 @@
 #!/usr/bin/env node
-// The one command: names the subcommands, loads the one that is meant, turns errors into sentences and exit
-// codes. Refuses: doing anything itself.
+// Entry point of the `skep` command. Loads the requested subcommand, and converts errors to messages and exit
+// codes.
 
 import './cli/compiled.ts'
 import { readFileSync } from 'node:fs'
@@ -12,7 +12,7 @@ import { catchSignals } from './cli/signals.ts'
 
 type Run = (args: string[]) => Promise<number>
 
-/** Loaded when called, so that help and completion stay quick. */
+/** Subcommands are loaded lazily to keep help and completion fast. */
 const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   [
     'start',
@@ -68,9 +68,11 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   ['completion', 'Print completions for bash, zsh or fish.', async () => completions],
 ]
 
-/** Those that serve others: told to stop while they are still being loaded, they stop as they do later. */
+/**
+ * Long-running commands. They survive a closed output pipe, and some catch stop signals while still loading.
+ */
 const SERVERS: readonly (string | undefined)[] = ['start', 'tracker', 'agent', 'multicast', 'operator']
-/** Commands with commands of their own. */
+/** Commands that have subcommands. */
 const GROUPS = ['ctl', 'swarms', 'agent']
 
 async function bench(args: string[]): Promise<number> {
@@ -78,8 +80,12 @@ async function bench(args: string[]): Promise<number> {
   if (what === 'udp') return (await import('./load/bench-udp.ts')).benchUdp(rest)
   if (what === 'bridge') return (await import('./load/bench-bridge.ts')).benchBridge(rest)
   const command = newCommand('skep bench', 'Load a tracker and measure it.').usage('udp|bridge [options]')
-  const words = { udp: 'Loads and checks a tracker over UDP.', bridge: 'Speaks UDP for scripts of k6.' }
-  for (const [name, does] of Object.entries(words)) command.command(name).description(does).helpOption(false)
+  const descriptions = {
+    udp: 'Loads and checks a tracker over UDP.',
+    bridge: 'Speaks UDP for scripts of k6.',
+  }
+  for (const [name, does] of Object.entries(descriptions))
+    command.command(name).description(does).helpOption(false)
   await command.parseAsync(args.length === 0 ? ['--help'] : args, { from: 'user' })
   return USAGE
 }
@@ -129,8 +135,8 @@ async function run(args: string[]): Promise<number> {
   return code
 }
 
-/** Whose help tells more about what is wrong in these words. */
-function named([first = '', second = '']: readonly string[], error: unknown): string {
+/** Returns the command whose help is most relevant to an error in these arguments. */
+function commandNameFor([first = '', second = '']: readonly string[], error: unknown): string {
   if (!COMMANDS.some(([name]) => name === first)) return 'skep'
   const known = (error as { code?: string }).code !== 'commander.unknownCommand'
   return known && GROUPS.includes(first) && /^[a-z]/.test(second)
@@ -140,11 +146,11 @@ function named([first = '', second = '']: readonly string[], error: unknown): st
 
 const args = withHelp(process.argv.slice(2), GROUPS)
 const [first, second = '-'] = args
-// A word behind it is a command for an agent that runs.
+// `skep agent <subcommand>` is a client of a running agent, not a server.
 const serves = SERVERS.includes(first) && (first !== 'agent' || second.startsWith('-'))
 if (serves) outliveReaders()
 if (serves && ['start', 'tracker', 'agent'].includes(first!)) catchSignals()
-const code = await run(args).catch((error) => explain(error, named(args, error)))
+const code = await run(args).catch((error) => explain(error, commandNameFor(args, error)))
 await lastWords()
-// Threads of a replica that failed may still run: the process ends with them.
+// Exit explicitly, because the worker threads of a failed replica may still be running.
 process.exit(code)

@@ -1,15 +1,16 @@
-// What operator/model/types.ts cannot say of a field: defaults, limits, rules that join fields, and words
-// where it has no comment. Keyed by kind and path, `[]` for the items of a list. A path that types.ts does
-// not have stops the generator. Refuses: fields. They come from types.ts alone.
+// CRD schema details that operator/model/types.ts cannot express: defaults, limits, CEL validation rules and
+// additional descriptions. Entries are keyed by kind and field path; `[]` denotes list items and `{}` map
+// values. The fields themselves come only from types.ts, and the generator fails on a path that does not
+// exist there.
 
 import { LIMITS } from '../operator/model/types.ts'
 import { RESERVED_OPTIONS } from '../operator/model/validate.ts'
 
 export type Rule = {
-  /** CEL; `self` is the field, `oldSelf` what it was. */
+  /** CEL expression. `self` is the field's value and `oldSelf` its previous value. */
   readonly rule: string
   readonly message: string
-  /** Where the message belongs, below the field that has the rule. */
+  /** Path that the error is reported for, relative to the field that has the rule. */
   readonly fieldPath?: string
 }
 export type Extra = {
@@ -22,11 +23,11 @@ export type Extra = {
   readonly pattern?: string
   readonly maxItems?: number
   readonly maxProperties?: number
-  /** Numbers are taken as well as texts, as in a pod's resources. */
+  /** Accept integers as well as strings, like a pod's resource quantities. */
   readonly orNumber?: true
-  /** Fractions are allowed; without it a number is whole. */
+  /** Allow fractional values. Numbers are integers by default. */
   readonly fraction?: true
-  /** Names the field by which the items of a list are told apart. */
+  /** Field that uniquely identifies a list item (`x-kubernetes-list-map-keys`). */
   readonly listKey?: string
   readonly rules?: readonly Rule[]
 }
@@ -40,7 +41,7 @@ const atLeast = (path: string, size: string): Rule => ({
   rule: `quantity(self).compareTo(quantity('${size}')) >= 0`,
   message: `${path} must be at least ${size}`,
 })
-const fixed = (path: string): Rule => ({ rule: 'self == oldSelf', message: `${path} is fixed` })
+const immutable = (path: string): Rule => ({ rule: 'self == oldSelf', message: `${path} is fixed` })
 
 const service = (name: 'udp' | 'http', port: number): Record<string, Extra> => {
   const at = `TrackerCluster.spec.services.${name}`
@@ -70,7 +71,7 @@ const service = (name: 'udp' | 'http', port: number): Record<string, Extra> => {
   }
 }
 
-const born = 'has(oldSelf.status) && has(oldSelf.status.clusterID)'
+const isBootstrapped = 'has(oldSelf.status) && has(oldSelf.status.clusterID)'
 const interfaceOf = (field: string): Extra => ({
   pattern: '^[A-Za-z0-9_][A-Za-z0-9_.@-]*$',
   maxLength: 15,
@@ -82,8 +83,8 @@ const interfaceOf = (field: string): Extra => ({
 const reserved = Object.keys(RESERVED_OPTIONS)
   .map((name) => `'${name}'`)
   .join(', ')
-/** Replicas that are sure to be there: with autoscaling the fewest. */
-const surely = '(has(self.autoscaling) ? self.autoscaling.min : self.replicas)'
+/** CEL expression for the guaranteed replica count: `autoscaling.min` if set, otherwise `replicas`. */
+const minReplicas = '(has(self.autoscaling) ? self.autoscaling.min : self.replicas)'
 
 const CLUSTER: Record<string, Extra> = {
   TrackerCluster: {
@@ -98,12 +99,12 @@ const CLUSTER: Record<string, Extra> = {
         message: 'metadata.name must be lower-case letters, digits and hyphens, and begin with a letter',
       },
       {
-        rule: `!(${born}) || quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) == 0`,
+        rule: `!(${isBootstrapped}) || quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) == 0`,
         message: 'spec.memory is fixed at the birth of the cluster: back up, and restore into a new one',
         fieldPath: '.spec.memory',
       },
       {
-        rule: `!(${born}) || (has(self.spec.restoreFrom) == has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))`,
+        rule: `!(${isBootstrapped}) || (has(self.spec.restoreFrom) == has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))`,
         message: 'spec.restoreFrom is fixed at the birth of the cluster',
         fieldPath: '.spec.restoreFrom',
       },
@@ -114,7 +115,7 @@ const CLUSTER: Record<string, Extra> = {
     default: {},
     rules: [
       {
-        rule: `!has(self.tolerateFailures) || ${surely} >= 2 * self.tolerateFailures + 1`,
+        rule: `!has(self.tolerateFailures) || ${minReplicas} >= 2 * self.tolerateFailures + 1`,
         message:
           'spec.replicas (with autoscaling: spec.autoscaling.min) must be at least twice spec.tolerateFailures and one',
         fieldPath: '.tolerateFailures',
@@ -396,8 +397,8 @@ const OTHERS: Record<string, Extra> = {
       },
     ],
   },
-  'TorrentPolicy.spec.clusterName': { ...NAME, rules: [fixed('spec.clusterName')] },
-  'TorrentPolicy.spec.list': { rules: [fixed('spec.list')] },
+  'TorrentPolicy.spec.clusterName': { ...NAME, rules: [immutable('spec.clusterName')] },
+  'TorrentPolicy.spec.list': { rules: [immutable('spec.list')] },
   'TorrentPolicy.spec.infoHashes': { maxItems: 10_000 },
   'TorrentPolicy.spec.infoHashes[]': { minLength: 32, maxLength: 4096 },
   'TorrentPolicy.spec.infoHashesFrom.configMapName': { words: 'Name of the ConfigMap.', ...NAME },
@@ -408,7 +409,7 @@ const OTHERS: Record<string, Extra> = {
   'TorrentPolicy.status.inForce': { words: 'On how many replicas the list is in force, such as "3 of 3".' },
   TrackerBackup: { words: 'Snapshots of a cluster on a volume: one, or again and again.' },
   'TrackerBackup.spec': { words: 'What is backed up, when, and where to.' },
-  'TrackerBackup.spec.clusterName': { ...NAME, rules: [fixed('spec.clusterName')] },
+  'TrackerBackup.spec.clusterName': { ...NAME, rules: [immutable('spec.clusterName')] },
   'TrackerBackup.spec.schedule': { minLength: 9, maxLength: 100 },
   'TrackerBackup.spec.suspend': { words: 'No new backups for now. Default false.', default: false },
   'TrackerBackup.spec.keep': { default: 7, minimum: 1, maximum: 1000 },
@@ -428,8 +429,8 @@ const OTHERS: Record<string, Extra> = {
 
 export const EXTRAS: Readonly<Record<string, Extra>> = { ...CLUSTER, ...OTHERS }
 
-/** Words for fields of these names wherever they are, if nothing nearer has any. */
-export const COMMON_WORDS: Readonly<Record<string, string>> = {
+/** Fallback descriptions by field name, for fields without a docstring or an entry in `EXTRAS`. */
+export const COMMON_DESCRIPTIONS: Readonly<Record<string, string>> = {
   observedGeneration: 'The generation of the resource that this was written for.',
   conditions: 'How it stands, each with a reason and a sentence.',
   name: 'Its name.',

@@ -1,11 +1,11 @@
-// The custom resource definitions: made from the operator's types, defaults as the operator fills them in.
-// What a real API server makes of them: kube/crd.kube.ts.
+// Tests that the CRDs match the operator's types and defaults. kube/crd.kube.ts tests them against a real API
+// server.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { settle } from '../operator/model/settle.ts'
+import { withDefaults } from '../operator/model/settle.ts'
 import { definitions, type Schema } from './crd.ts'
 import { differing, plainFiles, ROOT } from './generate.ts'
 import { fieldsOf, readTypes } from './types-text.ts'
@@ -16,19 +16,19 @@ const schemaOf = (index: number): Schema =>
   (crds[index]!.object.spec as { versions: { schema: { openAPIV3Schema: Schema } }[] }).versions[0]!.schema
     .openAPIV3Schema
 
-test('what is generated is as its sources say: npm run manifests', () => {
+test('generated files are up to date (run `npm run manifests` to update them)', () => {
   assert.deepEqual(differing(plainFiles()), [])
 })
 
-test('a field that types.ts has and the definition has not cannot be', () => {
+test('the CRD has exactly the fields of types.ts, and generation fails for stale rules or missing descriptions', () => {
   const properties = schemaOf(0).properties as Record<string, Schema>
   const fields = fieldsOf(readTypes(types), 'TrackerClusterSpec').map((f) => f.name)
   assert.deepEqual(Object.keys(properties.spec!.properties as Schema), fields)
-  const grown = types.replace(
+  const extended = types.replace(
     'export type TrackerClusterSpec = {',
     '$&\n  /** New. */\n  readonly fresh?: number',
   )
-  const spec = (schemaGrown(grown).properties as Record<string, Schema>).spec!
+  const spec = (clusterSchemaFrom(extended).properties as Record<string, Schema>).spec!
   assert.deepEqual((spec.properties as Schema).fresh, {
     description: 'New.',
     type: 'integer',
@@ -41,29 +41,29 @@ test('a field that types.ts has and the definition has not cannot be', () => {
   )
 })
 
-const schemaGrown = (text: string): Schema =>
+const clusterSchemaFrom = (text: string): Schema =>
   (definitions(text)[0]!.object.spec as { versions: { schema: { openAPIV3Schema: Schema } }[] }).versions[0]!
     .schema.openAPIV3Schema
 
-test('what is not understood is refused with its line, never guessed', () => {
+test('unsupported type syntax is rejected with its line number', () => {
   assert.throws(() => readTypes('\nexport type A = {\n  readonly x: keyof B\n}'), /types.ts:3/)
 })
 
-test('defaults are those that the operator fills in', () => {
-  const faults: string[] = []
-  const compare = (path: string, schema: Schema, settled: unknown): void => {
+test('CRD defaults match the defaults that the operator applies', () => {
+  const mismatches: string[] = []
+  const compare = (path: string, schema: Schema, defaulted: unknown): void => {
     const properties = schema.properties as Record<string, Schema> | undefined
     for (const [name, field] of Object.entries(properties ?? {})) {
-      const value = (settled as Record<string, unknown> | null | undefined)?.[name]
-      const said = field.default
+      const value = (defaulted as Record<string, unknown> | null | undefined)?.[name]
+      const crdDefault = field.default
       if (field.properties !== undefined) compare(`${path}.${name}`, field, value)
-      else if (said !== undefined && said !== value)
-        faults.push(`${path}.${name}: ${JSON.stringify(said)}, settled ${JSON.stringify(value)}`)
-      else if (said === undefined && ['number', 'boolean'].includes(typeof value))
-        faults.push(`${path}.${name}: no default, settled ${JSON.stringify(value)}`)
+      else if (crdDefault !== undefined && crdDefault !== value)
+        mismatches.push(`${path}.${name}: ${JSON.stringify(crdDefault)}, settled ${JSON.stringify(value)}`)
+      else if (crdDefault === undefined && ['number', 'boolean'].includes(typeof value))
+        mismatches.push(`${path}.${name}: no default, settled ${JSON.stringify(value)}`)
     }
   }
   const properties = schemaOf(0).properties as Record<string, Schema>
-  compare('spec', properties.spec!, settle({ autoscaling: {} }, '1.0.0'))
-  assert.deepEqual(faults, [])
+  compare('spec', properties.spec!, withDefaults({ autoscaling: {} }, '1.0.0'))
+  assert.deepEqual(mismatches, [])
 })

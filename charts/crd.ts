@@ -1,8 +1,9 @@
-// The custom resource definitions as plain data: fields and words from operator/model/types.ts, the rest from
-// crd-rules.ts. Refuses: files (generate.ts).
+// Builds the CustomResourceDefinitions as plain objects. Fields and descriptions come from
+// operator/model/types.ts; defaults and validation rules come from crd-rules.ts. generate.ts writes the
+// files.
 
 import { GROUP, VERSION } from '../operator/model/types.ts'
-import { COMMON_WORDS, EXTRAS, type Extra } from './crd-rules.ts'
+import { COMMON_DESCRIPTIONS, EXTRAS, type Extra } from './crd-rules.ts'
 import { type Field, fieldsOf, readTypes, type Shape } from './types-text.ts'
 
 export type Schema = Record<string, unknown>
@@ -86,9 +87,12 @@ function column(
   return { name, type, jsonPath, description, ...(priority === undefined ? {} : { priority }) }
 }
 
-/** All definitions. Throws if crd-rules.ts names a field that types.ts has not, or a field has no words. */
+/**
+ * Returns all CRDs. Throws if crd-rules.ts names a field that is not in types.ts, or if a field has no
+ * description.
+ */
 export function definitions(typesText: string): Crd[] {
-  const walk = new Walk(readTypes(typesText))
+  const walk = new SchemaBuilder(readTypes(typesText))
   const crds = KINDS.map(({ kind, plural, short, columns, scale }) => ({
     file: `${plural}.yaml`,
     object: {
@@ -123,7 +127,7 @@ export function definitions(typesText: string): Crd[] {
   return crds
 }
 
-class Walk {
+class SchemaBuilder {
   readonly #types: ReadonlyMap<string, Shape>
   readonly #seen = new Set<string>()
   readonly #silent: string[] = []
@@ -145,7 +149,7 @@ class Walk {
     return { description: EXTRAS[kind]?.words, ...schema, properties, ...limits(EXTRAS[kind] ?? {}) }
   }
 
-  /** Throws for what was written for no field, and for fields that nothing is said of. */
+  /** Throws if a rule matched no field or a field has no description. */
   finish(): void {
     const unknown = Object.keys(EXTRAS).filter((path) => !this.#seen.has(path))
     if (unknown.length > 0) throw new Error(`crd-rules.ts names what types.ts has not: ${unknown.join(', ')}`)
@@ -165,12 +169,12 @@ class Walk {
 
   #field(path: string, { name, words, shape }: Field): Schema {
     const extra = this.#extra(path)
-    const description = extra.words ?? (words === '' ? (COMMON_WORDS[name] ?? '') : words)
+    const description = extra.words ?? (words === '' ? (COMMON_DESCRIPTIONS[name] ?? '') : words)
     if (description === '') this.#silent.push(path)
     const schema: Schema = { description, ...this.#schema(path, shape, extra), ...limits(extra) }
-    // The API server holds the rules against this default alone, before those of the fields below are filled
-    // in.
-    return isEmpty(schema.default) ? { ...schema, default: filled(schema) } : schema
+    // The API server validates the rules against this default before it applies the defaults of nested
+    // fields, so the default must already include them.
+    return isEmpty(schema.default) ? { ...schema, default: propertyDefaults(schema) } : schema
   }
 
   #extra(path: string): Extra {
@@ -232,13 +236,13 @@ class Walk {
 const isEmpty = (value: unknown): boolean =>
   typeof value === 'object' && value !== null && Object.keys(value).length === 0
 
-/** An empty object with the defaults of its fields. */
-function filled({ properties }: Schema): Schema {
+/** Returns an object that holds the defaults of the schema's properties. */
+function propertyDefaults({ properties }: Schema): Schema {
   const fields = Object.entries((properties ?? {}) as Record<string, Schema>)
   return Object.fromEntries(fields.filter(([, f]) => f.default !== undefined).map(([k, f]) => [k, f.default]))
 }
 
-/** The parts of a schema that are limits, as they are, and its CEL rules. */
+/** Returns the schema keywords of an `Extra` (default and limits) and its CEL rules. */
 function limits({ words: _, fraction: __, listKey: ___, orNumber: ____, rules, ...rest }: Extra): Schema {
   return { ...rest, ...(rules === undefined ? {} : { 'x-kubernetes-validations': rules }) }
 }

@@ -1,5 +1,5 @@
-// The Grafana dashboard as data: one row for clients, one for the swarm table, one for Raft, one for
-// machines. Refuses: metrics that nobody exports; the test looks each up.
+// Builds the Grafana dashboard, with rows for clients, the swarm table, Raft and machines. values.test.ts
+// checks that every queried metric is exported.
 
 type Query = readonly [expr: string, legend: string]
 type Panel = {
@@ -10,9 +10,9 @@ type Panel = {
   queries: readonly Query[]
 }
 
-const OF = 'namespace=~"$namespace",skep_cluster=~"$cluster"'
+const SELECTOR = 'namespace=~"$namespace",skep_cluster=~"$cluster"'
 const rate = (metric: string, labels = ''): string =>
-  `rate(${metric}{${OF}${labels === '' ? '' : `,${labels}`}}[$__rate_interval])`
+  `rate(${metric}{${SELECTOR}${labels === '' ? '' : `,${labels}`}}[$__rate_interval])`
 const line = (title: string, unit: string, words: string, ...queries: Query[]): Panel => ({
   title,
   words,
@@ -30,11 +30,11 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
     title: 'Clients',
     panels: [
       number('Serving replicas', 'none', 'Replicas that hold a lease and answer.', [
-        `sum by (skep_cluster) (skep_serving{${OF}})`,
+        `sum by (skep_cluster) (skep_serving{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
       number('Announce interval', 's', 'What clients are told now; it grows under load.', [
-        `max by (skep_cluster) (skep_announce_interval_seconds{${OF}})`,
+        `max by (skep_cluster) (skep_announce_interval_seconds{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
       line(
@@ -65,8 +65,8 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
         'Waiting',
         'none',
         'Announces that wait for a majority, and requests that wait for a leader.',
-        [`sum by (pod) (skep_parked_requests{${OF}})`, '{{pod}} majority'],
-        [`sum by (pod) (skep_waiting_requests{${OF}})`, '{{pod}} leader'],
+        [`sum by (pod) (skep_parked_requests{${SELECTOR}})`, '{{pod}} majority'],
+        [`sum by (pod) (skep_waiting_requests{${SELECTOR}})`, '{{pod}} leader'],
       ),
     ],
   },
@@ -74,15 +74,15 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
     title: 'Swarm table',
     panels: [
       line('Torrents', 'none', 'The same on each replica but for a moment.', [
-        `max by (skep_cluster) (skep_torrents{${OF}})`,
+        `max by (skep_cluster) (skep_torrents{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
       line('Peers', 'none', 'By family; a client seen on both counts in both.', [
-        `max by (skep_cluster, family) (skep_peers{${OF}})`,
+        `max by (skep_cluster, family) (skep_peers{${SELECTOR}})`,
         '{{skep_cluster}} {{family}}',
       ]),
       line('Room used', 'percentunit', 'At 1 new peers are answered but not stored.', [
-        `max by (skep_cluster) (skep_peers{${OF}} / skep_peers_capacity{${OF}})`,
+        `max by (skep_cluster) (skep_peers{${SELECTOR}} / skep_peers_capacity{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
       line('What happens to peers', 'ops', 'As the leader applies it.', [
@@ -94,13 +94,16 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
   {
     title: 'Raft',
     panels: [
-      line('Leader', 'none', '1 for the replica that leads.', [`skep_role{${OF},role="leader"}`, '{{pod}}']),
+      line('Leader', 'none', '1 for the replica that leads.', [
+        `skep_role{${SELECTOR},role="leader"}`,
+        '{{pod}}',
+      ]),
       line('Term', 'none', 'Each step is an election.', [
-        `max by (skep_cluster) (skep_raft_term{${OF}})`,
+        `max by (skep_cluster) (skep_raft_term{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
       line('Entries behind', 'none', 'Committed, but not applied yet.', [
-        `skep_raft_commit_index{${OF}} - skep_raft_applied_index{${OF}}`,
+        `skep_raft_commit_index{${SELECTOR}} - skep_raft_applied_index{${SELECTOR}}`,
         '{{pod}}',
       ]),
       line('Sync of the log', 's', 'Mean time of a synced write; every new peer waits for it.', [
@@ -113,15 +116,21 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
     title: 'Machines',
     panels: [
       line('Memory', 'bytes', 'Resident memory of each replica.', [
-        `skep_memory_bytes{${OF},kind="resident"}`,
+        `skep_memory_bytes{${SELECTOR},kind="resident"}`,
         '{{pod}}',
       ]),
-      line('Log on disk', 'bytes', 'Entries since the last snapshot.', [`skep_log_bytes{${OF}}`, '{{pod}}']),
+      line('Log on disk', 'bytes', 'Entries since the last snapshot.', [
+        `skep_log_bytes{${SELECTOR}}`,
+        '{{pod}}',
+      ]),
       line('Main thread late', 's', 'How late timers ran; high values mean a busy machine.', [
-        `skep_event_loop_delay_seconds{${OF}}`,
+        `skep_event_loop_delay_seconds{${SELECTOR}}`,
         '{{pod}} {{quantile}}',
       ]),
-      line('Up since', 's', 'Falls to nothing at a restart.', [`skep_uptime_seconds{${OF}}`, '{{pod}}']),
+      line('Up since', 's', 'Falls to nothing at a restart.', [
+        `skep_uptime_seconds{${SELECTOR}}`,
+        '{{pod}}',
+      ]),
     ],
   },
 ]

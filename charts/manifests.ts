@@ -1,6 +1,6 @@
-// manifests/: the same without Helm. The base is the chart's own rendering for the namespace skep-system
-// without what only Helm understands; the samples are three clusters. All for `kubectl apply -k`. Refuses:
-// settings; who needs them takes the chart or a kustomize overlay.
+// Generates manifests/ for installing with `kubectl apply -k` instead of Helm. The base is the chart rendered
+// for the namespace skep-system, without hooks and Helm labels. The samples are three example clusters. To
+// customize the installation, use the chart or a Kustomize overlay.
 
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
@@ -9,13 +9,13 @@ import { parseAll, yamlText } from './yaml-text.ts'
 
 const run = promisify(execFile)
 const NAMESPACE = 'skep-system'
-/** Of the image, to be replaced by one's own registry. */
-const PLACE = 'registry.example'
-const OUTPUT_MOST = 1 << 24
-/** Of Helm, and of a release that is not there. */
-const LABELS_OF_HELM = ['helm.sh/chart', 'app.kubernetes.io/managed-by', 'app.kubernetes.io/instance']
+/** Placeholder image registry, which users replace with their own. */
+const PLACEHOLDER_REGISTRY = 'registry.example'
+const MAX_OUTPUT_BYTES = 1 << 24
+/** Labels that only apply to a Helm release. */
+const HELM_LABELS = ['helm.sh/chart', 'app.kubernetes.io/managed-by', 'app.kubernetes.io/instance']
 
-/** The chart as Helm renders it. Rejects with Helm's own words. */
+/** Returns the output of `helm template`. Rejects with Helm's error message. */
 export async function render(
   helm: string,
   chart: string,
@@ -23,7 +23,7 @@ export async function render(
   release = 'skep',
 ): Promise<string> {
   const { stdout } = await run(helm, ['template', release, chart, '--kube-version', '1.35.0', ...args], {
-    maxBuffer: OUTPUT_MOST,
+    maxBuffer: MAX_OUTPUT_BYTES,
   })
   return stdout
 }
@@ -35,7 +35,7 @@ export async function manifests(helm: string, chart: string): Promise<Map<string
       NAMESPACE,
       '--no-hooks',
       '--set',
-      `cluster.create=false,image.repository=${PLACE}/skep`,
+      `cluster.create=false,image.repository=${PLACEHOLDER_REGISTRY}/skep`,
     ],
   ])
   const objects = parseAll(text).map(withoutHelm)
@@ -76,16 +76,16 @@ export async function manifests(helm: string, chart: string): Promise<Map<string
 }
 
 const SAMPLES: Readonly<Record<string, object>> = {
-  // For trying it out: survives a restart, not a lost machine.
+  // For evaluation: survives a restart, but not the loss of its node.
   one: { replicas: 1, memory: '128Mi', storage: { size: '1Gi' } },
-  // Any one machine may be lost; no two replicas share one.
+  // Tolerates the loss of one node. Each replica runs on a different node.
   three: {
     replicas: 3,
     tolerateFailures: 1,
     topologySpread: { nodes: 'Required' },
     rollout: { surge: true },
   },
-  // Five replicas vote, so that any two machines may be lost; the others learn and answer.
+  // Five voters tolerate the loss of two nodes. Additional replicas are learners that also serve clients.
   autoscaled: {
     replicas: 5,
     maxVoters: 5,
@@ -106,7 +106,7 @@ function withoutHelm(object: Manifest): Manifest {
     if (typeof value !== 'object' || value === null) return value
     return Object.fromEntries(
       Object.entries(value)
-        .filter(([key]) => !LABELS_OF_HELM.includes(key))
+        .filter(([key]) => !HELM_LABELS.includes(key))
         .map(([key, inner]) => [key, strip(inner)]),
     )
   }

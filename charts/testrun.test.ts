@@ -1,4 +1,4 @@
-// The TestRun for k6-operator and the chart's Job, as text: they start what is there, and the same.
+// Checks that the k6-operator TestRun manifest is consistent with the chart's k6 Job.
 
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
@@ -9,7 +9,7 @@ import { CHART, ROOT } from './generate.ts'
 
 type Container = { name: string; image: string; args: string[]; restartPolicy?: string }
 
-test('the TestRun has the bridge beside k6, of this version, and a script that is there', () => {
+test('the TestRun uses current images, an existing script and the same bridge sidecar as the Job in the chart', () => {
   const run = parse(readFileSync(join(ROOT, 'manifests/k6/testrun.yaml'), 'utf8'))
   const { script, runner } = run.spec
   const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))

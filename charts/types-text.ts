@@ -1,7 +1,6 @@
-// Reads the tagless object types of operator/model/types.ts as text: fields, their types and their comments,
-// from which the custom resource definitions get their fields and descriptions. So a field cannot be in one
-// and not in the other. Refuses: TypeScript in general. What types.ts does not use is an error with its line,
-// never a guess.
+// Parses the type declarations in operator/model/types.ts to extract fields, types and docstrings. The CRDs
+// are generated from the result, so they cannot diverge from the types. Only the subset of TypeScript that
+// types.ts uses is supported; other syntax throws an error with the line number.
 
 export type Shape =
   | { readonly kind: 'string' | 'number' | 'boolean' | 'unknown' }
@@ -13,7 +12,7 @@ export type Shape =
 export type Field = {
   readonly name: string
   readonly optional: boolean
-  /** The comment before it, in one line; '' for none. */
+  /** The field's docstring on one line, or '' if it has none. */
   readonly words: string
   readonly shape: Shape
 }
@@ -23,7 +22,7 @@ type Token = { readonly text: string; readonly at: number }
 const TOKEN =
   /\/\*\*[\s\S]*?\*\/|\/\*[\s\S]*?\*\/|\/\/[^\n]*|'[^'\n]*'|[A-Za-z_$][\w$]*|[{}()[\]<>?:;,&|=.]|\S/g
 
-/** Every `export type` of the text, by name. Named types stay names; see `resolve`. */
+/** Returns every `export type` in `text` by name. References to other types are left unresolved. */
 export function readTypes(text: string): ReadonlyMap<string, Shape> {
   const types = new Map<string, Shape>()
   for (const m of text.matchAll(/^export type (\w+) =/gm)) {
@@ -33,7 +32,10 @@ export function readTypes(text: string): ReadonlyMap<string, Shape> {
   return types
 }
 
-/** The object type behind a name, intersections and names of objects followed. Throws if it is none. */
+/**
+ * Returns the fields of the named object type, with intersections flattened. Throws if it is not an object
+ * type.
+ */
 export function fieldsOf(types: ReadonlyMap<string, Shape>, name: string): readonly Field[] {
   const shape = types.get(name)
   if (shape?.kind !== 'object') throw new Error(`${name} is no object type of types.ts`)
@@ -42,7 +44,7 @@ export function fieldsOf(types: ReadonlyMap<string, Shape>, name: string): reado
   )
 }
 
-/** Tokens up to the next declaration at the beginning of a line. */
+/** Returns the tokens from `from` up to the next top-level declaration. */
 function tokensOf(text: string, from: number): Token[] {
   const rest = /\n(?:export|const|type|function|import)\s/.exec(text.slice(from))
   const part = text.slice(from, rest === null ? undefined : from + rest.index)
@@ -61,7 +63,7 @@ class Reader {
     this.#tokens = tokens
   }
 
-  /** Types with | or & between them; a leading | is allowed. */
+  /** Parses a single type, a union or an intersection. A leading `|` is allowed. */
   union(): Shape {
     this.#skip('|')
     const first = this.#one()
@@ -70,7 +72,8 @@ class Reader {
     const all = [first]
     while (this.#skip(operator)) all.push(this.#one())
     if (operator === '|') return this.#enumOf(all)
-    // A name in an intersection is kept as a field called &, until all names are known.
+    // A type reference in an intersection is stored as a field named `&` and resolved after all types are
+    // parsed.
     const fields = all.flatMap((s): readonly Field[] => {
       if (s.kind === 'object') return s.fields
       if (s.kind === 'named') return [{ name: '&', optional: false, words: '', shape: s }]

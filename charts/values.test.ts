@@ -1,4 +1,5 @@
-// Values, alerts and the dashboard as text: a sentence for each value, and no metric that nobody exports.
+// Static checks of the chart's values, alerts and dashboard: every value is documented and every queried
+// metric exists.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -11,7 +12,7 @@ import { readValues } from './values.ts'
 
 const read = (...path: string[]): string => readFileSync(join(...path), 'utf8')
 
-test('each value has a sentence, and one without is refused', () => {
+test('every value has a description, and an undocumented value is rejected', () => {
   const values = readValues(read(CHART, 'values.yaml'))
   for (const { path, words } of values) assert.match(words, /^[A-Z`a-z].*\.$|kubectl explain/, path.join('.'))
   assert.throws(() => readValues('a:\n  # -- Said.\n  b: 1\n  c: 2\n'), /a.c has no sentence/)
@@ -21,7 +22,7 @@ test('each value has a sentence, and one without is refused', () => {
   )
 })
 
-test('versions are one: package, chart and app; and no image is promised that nobody can pull', () => {
+test('package, chart and app versions match, and the chart names no public registry', () => {
   const { version } = JSON.parse(read(ROOT, 'package.json')) as { version: string }
   const chart = parse(read(CHART, 'Chart.yaml')) as Record<string, string>
   assert.equal(chart.appVersion, version)
@@ -40,10 +41,10 @@ test('docs/reference/metrics.md names each metric of the operator', () => {
   )
 })
 
-test('what is named a total is exported as a counter, and nothing else is one, also in the docs', () => {
-  const made = [...read(ROOT, 'operator/metrics.ts').matchAll(/new (\w+)\(\{\s+name: '(skep_[a-z_]+)'/g)]
-  const told = [...read(ROOT, 'docs/reference/metrics.md').matchAll(/^\| `(skep_[a-z_]+)` \| (\w+) /gm)]
-  const all = [...made.map((m) => [m[2]!, m[1]!.toLowerCase()]), ...told.map((m) => [m[1]!, m[2]!])]
+test('a metric name ends in _total exactly if it is a counter, in the code and in the docs', () => {
+  const declared = [...read(ROOT, 'operator/metrics.ts').matchAll(/new (\w+)\(\{\s+name: '(skep_[a-z_]+)'/g)]
+  const documented = [...read(ROOT, 'docs/reference/metrics.md').matchAll(/^\| `(skep_[a-z_]+)` \| (\w+) /gm)]
+  const all = [...declared.map((m) => [m[2]!, m[1]!.toLowerCase()]), ...documented.map((m) => [m[1]!, m[2]!])]
   assert.ok(all.length > 50)
   assert.deepEqual(
     all.filter(([name, kind]) => name!.endsWith('_total') !== (kind === 'counter')),
@@ -51,7 +52,7 @@ test('what is named a total is exported as a counter, and nothing else is one, a
   )
 })
 
-test('alerts and dashboard ask only for metrics that are exported', () => {
+test('alerts and the dashboard query only exported metrics', () => {
   const exported = new Set(
     [read(ROOT, 'docs/reference/metrics.md'), read(ROOT, 'operator/metrics.ts')].flatMap((text) =>
       [...text.matchAll(/[`'](skep_[a-z_]+)[`']/g)].map((m) => m[1]!),
@@ -59,14 +60,14 @@ test('alerts and dashboard ask only for metrics that are exported', () => {
   )
   const { groups } = parse(read(CHART, 'files/alerts.yaml')) as { groups: { rules: { expr: string }[] }[] }
   const panels = dashboard().panels as { targets?: { expr: string }[] }[]
-  const asked = [
+  const queries = [
     ...groups.flatMap((g) => g.rules.map((r) => r.expr)),
     ...panels.flatMap((p) => (p.targets ?? []).map((t) => t.expr)),
   ]
-  assert.ok(asked.length > 30)
+  assert.ok(queries.length > 30)
   // A label that the chart's ServiceMonitor adds.
   const label = 'skep_cluster'
-  const unknown = asked.flatMap((expr) =>
+  const unknown = queries.flatMap((expr) =>
     [...expr.matchAll(/\bskep_[a-z_]+/g)]
       .map((m) => m[0])
       .filter((name) => name !== label && !exported.has(name)),

@@ -1,13 +1,13 @@
-// values.yaml -> its schema and its table in the README. What stands below cluster: has the schema of the
-// TrackerCluster itself. Refuses: values without a sentence.
+// Generates the chart's JSON schema and README table from values.yaml. Values under `cluster:` use the schema
+// of the TrackerCluster spec. Every value must have a `# --` description.
 
 import { parse } from 'yaml'
 import type { Schema } from './crd.ts'
 
 export type Value = { readonly path: readonly string[]; readonly words: string; readonly given: unknown }
 
-/** Values of few possible texts, and limits of numbers. */
-const NARROWER: Readonly<Record<string, Schema>> = {
+/** Additional constraints: enums for strings and ranges for numbers. */
+const CONSTRAINTS: Readonly<Record<string, Schema>> = {
   'image.pullPolicy': { enum: ['Always', 'IfNotPresent', 'Never'] },
   'operator.replicas': { minimum: 1, maximum: 5 },
   'operator.scope': { enum: ['cluster', 'namespace'] },
@@ -20,19 +20,19 @@ const NARROWER: Readonly<Record<string, Schema>> = {
   'tests.k6.scenario': { enum: ['steady', 'flash-crowd', 'churn', 'life', 'scrape-storm', 'abuse'] },
   'tests.k6.seconds': { minimum: 1, maximum: 86_400 },
 }
-/** Lists of objects; all others are lists of texts. */
+/** Values that are lists of objects. All other lists hold strings. */
 const OBJECT_LISTS = [
   'operator.tolerations',
   'gateway.parentRefs',
   'networkPolicy.metricsFrom',
   'networkPolicy.clientsFrom',
 ]
-/** Objects whose values are texts; other open objects take anything. */
+/** Matches the names of string maps. Other free-form objects accept any values. */
 const TEXT_MAPS = /(labels|annotations|Labels|Annotations|nodeSelector)$/
-/** Below cluster:, but of the chart. */
-const CHARTS_OWN = ['create', 'name', 'labels', 'annotations', 'deleteFirst']
+/** Keys under `cluster:` that belong to the chart, not to the TrackerCluster spec. */
+const CHART_ONLY_KEYS = ['create', 'name', 'labels', 'annotations', 'deleteFirst']
 
-/** Every value with its sentence, in order. Throws for one that has none. */
+/** Returns every value with its description, in file order. Throws if a value has no description. */
 export function readValues(text: string): Value[] {
   const root = parse(text) as Record<string, unknown>
   const values: Value[] = []
@@ -57,7 +57,7 @@ export function readValues(text: string): Value[] {
 const isBranch = (given: unknown): boolean => isObject(given) && Object.keys(given).length > 0
 const isObject = (x: unknown): x is Record<string, unknown> =>
   typeof x === 'object' && x !== null && !Array.isArray(x)
-/** Such as the parts of a default for resources, which has a sentence as a whole. */
+/** True if `path` is nested in a value that is documented as a whole, such as `resources`. */
 const isInside = (values: readonly Value[], path: readonly string[]): boolean =>
   values.some((v) => v.path.length < path.length && v.path.every((name, i) => name === path[i]))
 
@@ -69,7 +69,7 @@ export function valuesSchema(text: string, crd: Record<string, unknown>): Schema
   }
   for (const value of readValues(text)) {
     const [first, second] = value.path
-    if (first === 'cluster' && !CHARTS_OWN.includes(second!)) continue
+    if (first === 'cluster' && !CHART_ONLY_KEYS.includes(second!)) continue
     put(root, value.path, { description: value.words, ...shapeOf(value) })
   }
   const cluster = (root.properties as Record<string, Schema>).cluster!
@@ -90,7 +90,7 @@ function put(root: Schema, path: readonly string[], schema: Schema): void {
 
 function shapeOf({ path, given }: Value): Schema {
   const name = path.join('.')
-  const narrower = NARROWER[name] ?? {}
+  const narrower = CONSTRAINTS[name] ?? {}
   if (Array.isArray(given))
     return { type: 'array', items: { type: OBJECT_LISTS.includes(name) ? 'object' : 'string' } }
   if (isObject(given))
@@ -99,12 +99,12 @@ function shapeOf({ path, given }: Value): Schema {
   return { type: typeof given, ...narrower }
 }
 
-/** The fields of spec as JSON Schema; null stands for "not said". */
+/** Returns the TrackerCluster spec's properties as JSON Schema. Null is accepted and means unset. */
 function specProperties(crd: Record<string, unknown>): Schema {
   const versions = (crd.spec as { versions: { schema: { openAPIV3Schema: Schema } }[] }).versions
   const root = versions[0]!.schema.openAPIV3Schema.properties as Record<string, Schema>
-  const spec = plain(root.spec!).properties as Record<string, Schema>
-  // YAML takes a bare on or off for a boolean; the template mends it.
+  const spec = toJsonSchema(root.spec!).properties as Record<string, Schema>
+  // YAML parses an unquoted on or off as a boolean. The template converts it back to a string.
   spec.allowPrivate = { ...spec.allowPrivate, type: ['string', 'boolean', 'null'], enum: undefined }
   spec.allowPrivate = { ...spec.allowPrivate, enum: ['auto', 'on', 'off', true, false, null] }
   spec.tickets = orFalse(spec.tickets!)
@@ -121,7 +121,7 @@ const orFalse = (schema: Schema): Schema => ({
   enum: [...(schema.enum as unknown[]), false],
 })
 
-function plain(schema: Schema): Schema {
+function toJsonSchema(schema: Schema): Schema {
   const { type, description, minimum, maximum, minLength, maxLength, pattern, maxItems } = schema
   const values = schema.enum as readonly unknown[] | undefined
   const properties = schema.properties as Record<string, Schema> | undefined
@@ -130,17 +130,17 @@ function plain(schema: Schema): Schema {
     type: 'x-kubernetes-int-or-string' in schema ? ['string', 'number'] : type && [type, 'null'],
     enum: values === undefined ? undefined : [...values, null],
     ...{ minimum, maximum, minLength, maxLength, pattern, maxItems },
-    items: schema.items === undefined ? undefined : plain(schema.items as Schema),
+    items: schema.items === undefined ? undefined : toJsonSchema(schema.items as Schema),
   }
   if (properties !== undefined) {
-    all.properties = Object.fromEntries(Object.entries(properties).map(([k, v]) => [k, plain(v)]))
+    all.properties = Object.fromEntries(Object.entries(properties).map(([k, v]) => [k, toJsonSchema(v)]))
     all.additionalProperties = false
   } else if (schema.additionalProperties !== undefined)
-    all.additionalProperties = plain(schema.additionalProperties as Schema)
+    all.additionalProperties = toJsonSchema(schema.additionalProperties as Schema)
   return Object.fromEntries(Object.entries(all).filter(([, v]) => v !== undefined))
 }
 
-/** The text with its mark replaced by the table of all values. */
+/** Returns `text` with the `<!-- values -->` marker replaced by a table of all values. */
 export function readme(values: string, text: string): string {
   const rows = readValues(values).map(({ path, words, given }) => {
     const shown = given === null ? '' : `\`${JSON.stringify(given)}\``

@@ -1,11 +1,13 @@
-// Objects as YAML documents, always in the same way.
-// Refuses: comments; what is generated has its reasons where it is generated from.
+// Serializes and parses multi-document YAML, with consistent formatting for generated files.
 
 import { parseAllDocuments, stringify } from 'yaml'
 
 const HEAD = '# Generated: npm run manifests\n'
 
-/** A bare on, off, yes or no is a boolean for Kubernetes, which reads YAML 1.1: those are quoted. */
+/**
+ * Serializes objects as YAML documents. Quotes on, off, yes and no, which Kubernetes (YAML 1.1) would read as
+ * booleans.
+ */
 export const yamlText = (objects: readonly unknown[]): string =>
   HEAD +
   objects
@@ -24,7 +26,7 @@ export type Manifest = {
   [field: string]: unknown
 }
 
-/** All documents that are objects. Throws for text that is no YAML. */
+/** Returns all non-empty documents. Throws on invalid YAML. */
 export function parseAll(text: string): Manifest[] {
   return parseAllDocuments(text).flatMap((document) => {
     if (!('contents' in document)) return []

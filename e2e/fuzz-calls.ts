@@ -14,9 +14,9 @@ import {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { bodyOf } from '../tracker/http/body.ts'
 import { endOfHead, readHead } from '../tracker/http/head.ts'
-import { CALL_MOST_BYTES } from '../tracker/http/service.ts'
+import { MAX_CALL_BYTES } from '../tracker/http/service.ts'
 import { BadToken, Pages } from '../tracker/listing/pages.ts'
-import { told, World } from '../tracker/listing/world.case.ts'
+import { rowText, World } from '../tracker/listing/world.case.ts'
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
 
@@ -102,10 +102,10 @@ export function callTargets(): FuzzTarget[] {
       const end = endOfHead(text, 0)
       if (end <= 0) return
       const head = readHead(text, 0, end)
-      const body = bodyOf(text, end, head, CALL_MOST_BYTES)
+      const body = bodyOf(text, end, head, MAX_CALL_BYTES)
       if (body.kind !== 'body') return
       if (body.next > text.length || body.next < end) throw new Error(`the next request is at ${body.next}`)
-      if (body.text.length > CALL_MOST_BYTES) throw new Error(`${body.text.length} bytes of body`)
+      if (body.text.length > MAX_CALL_BYTES) throw new Error(`${body.text.length} bytes of body`)
     }),
     target('messages of calls, JSON', (random, keep) => {
       const text = mutateText(random, random.below(2) === 0 ? json(random) : wish(random), TEXT_MOST)
@@ -124,13 +124,13 @@ export function callTargets(): FuzzTarget[] {
       judge((schema) => fromBinary(schema, bytes))
     }),
     target('tokens of pages', (random, keep) => {
-      const first = pages.page(ALL, 1, '', told).next
+      const first = pages.page(ALL, 1, '', rowText).next
       const plain = mutateText(random, Buffer.from(first, 'base64url').toString(), TEXT_MOST)
       const token =
         random.below(2) === 0 ? Buffer.from(plain).toString('base64url') : mutateText(random, first, 512)
       keep(token)
       try {
-        const { rows, total } = pages.page(ALL, 2, token, told)
+        const { rows, total } = pages.page(ALL, 2, token, rowText)
         if (rows.length > 2 || total !== 5) throw new Error(`${rows.length} rows of ${total}`)
       } catch (error) {
         if (!(error instanceof BadToken)) throw error

@@ -5,18 +5,18 @@
 import { createHmac } from 'node:crypto'
 import type { Random } from '@skep/testing/random.ts'
 import { clientKeyLine, type Hmac, readClientKey, signedTarget, signedUrlData } from '@skep/wire/signing.ts'
-import { shownToken } from '../tracker/control/guard.ts'
+import { parseBearerToken } from '../tracker/control/guard.ts'
 import { Tokens } from '../tracker/control/tokens.ts'
 import { Gate } from '../tracker/credentials/gate.ts'
 import { ADMITTED } from '../tracker/credentials/refusals.ts'
-import { Shown } from '../tracker/credentials/shown.ts'
-import { keySecret, ticketText } from '../tracker/credentials/ticket.ts'
+import { PresentedCredential } from '../tracker/credentials/shown.ts'
+import { encodePasskey, keySecret } from '../tracker/credentials/ticket.ts'
 import { Apply } from '../tracker/swarm/apply.ts'
 import { addEntry } from '../tracker/swarm/credential-entry.ts'
 import { credentialKeys, credentialsOf } from '../tracker/swarm/credentials.ts'
-import { birthEntry, settingsEntry } from '../tracker/swarm/entry.ts'
+import { bootstrapEntry, settingsEntry } from '../tracker/swarm/entry.ts'
 import { allocate, limitsFor } from '../tracker/swarm/layout.ts'
-import { LEVEL } from '../tracker/swarm/level.ts'
+import { MAX_CLUSTER_VERSION } from '../tracker/swarm/level.ts'
 import { DEFAULT_SETTINGS } from '../tracker/swarm/settings.ts'
 import { Store } from '../tracker/swarm/store.ts'
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
@@ -35,7 +35,7 @@ function cluster(): { store: Store; tickets: string[]; key: Parameters<typeof si
   const log = new Apply(store, { part: () => {}, batch: () => {} })
   const ids = { clusterId: '00112233445566778899aabbccddeeff', hashSeed: 1, idKey: [1, 2] as const }
   const settings = { ...DEFAULT_SETTINGS, tickets: 'required' as const }
-  log.apply(birthEntry({ ...ids, limits, settings, hashKey: [1, 2, 3, 4], level: LEVEL }))
+  log.apply(bootstrapEntry({ ...ids, limits, settings, hashKey: [1, 2, 3, 4], level: MAX_CLUSTER_VERSION }))
   log.apply(settingsEntry(settings))
   const spare = new Uint8Array(64).fill(7)
   for (let i = 0; i < 8; i++)
@@ -43,7 +43,7 @@ function cluster(): { store: Store; tickets: string[]; key: Parameters<typeof si
   log.apply(addEntry({ kind: 'key', name: 'k', madeSeconds: 1, mark: 9, spare }))
   const { generation, ticketKey, clientSecret } = credentialKeys(store)
   const tickets = credentialsOf(store, 'ticket').map(({ number }) =>
-    ticketText({ key: ticketKey!, generation, number, expirySeconds: 0, infoHash: null }),
+    encodePasskey({ key: ticketKey!, generation, number, expirySeconds: 0, infoHash: null }),
   )
   const { number } = credentialsOf(store, 'key')[0]!
   return { store, tickets, key: { name: 'k', number, secret: keySecret(clientSecret!, number) } }
@@ -52,7 +52,7 @@ function cluster(): { store: Store; tickets: string[]; key: Parameters<typeof si
 export function credentialTargets(): FuzzTarget[] {
   const { store, tickets, key } = cluster()
   const gate = new Gate(store, () => SECONDS * 1000)
-  const shown = new Shown()
+  const shown = new PresentedCredential()
   const words = new Int32Array(5)
   const tokens = new Tokens()
   tokens.setRoot([TOKEN])
@@ -81,7 +81,7 @@ export function credentialTargets(): FuzzTarget[] {
       const right = `Bearer ${TOKEN}`
       const text = mutateText(random, right, URL_MOST)
       keep(text)
-      const given = shownToken(text)
+      const given = parseBearerToken(text)
       if (given !== null && given !== TOKEN && tokens.shown(given) !== null)
         throw new Error('let in by another token')
     }),

@@ -2,12 +2,12 @@
 // again without a fault. Refuses: to say what a sheet should hold.
 
 import type { Random } from '@skep/testing/random.ts'
-import { bornTable } from '../tracker/swarm/born.case.ts'
+import { bootstrappedTable } from '../tracker/swarm/born.case.ts'
 import { IPV6, PUT, SEEDER } from '../tracker/swarm/change.ts'
-import { BatchWriter, batchEntry, replaceEntry, sheetEntry } from '../tracker/swarm/entry.ts'
+import { BatchWriter, batchEntry, replaceEntry, restoreChunkEntry } from '../tracker/swarm/entry.ts'
 import { limitsFor } from '../tracker/swarm/layout.ts'
 import { publicationRecord } from '../tracker/swarm/publications.ts'
-import { SheetReader, sheetsOf } from '../tracker/swarm/sheets.ts'
+import { RestoreChunkValidator, restoreChunksOf } from '../tracker/swarm/sheets.ts'
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateBytes } from './mutate.ts'
 
@@ -18,7 +18,7 @@ const LIMITS = limitsFor(1 << 20, false)
 
 /** One sheet of a few torrents: peers of both families, one with a name. */
 function goodSheet(): Int32Array {
-  const { store, apply } = bornTable(LIMITS)
+  const { store, apply } = bootstrappedTable(LIMITS)
   const words = new Int32Array(24 * 40)
   for (let i = 0; i < 40; i++) {
     words[i * 24] = PUT | (i % 3 === 0 ? SEEDER : 0) | (i % 4 === 0 ? IPV6 : 0) | ((i + 1) << 16)
@@ -39,12 +39,12 @@ function goodSheet(): Int32Array {
   writer.addChanges(0, { words, at: (n) => n * 24 }, 0, 40)
   writer.addPublications(0, [publicationRecord(new Uint8Array(20), said)], 0)
   apply.apply(batchEntry(0, [writer.bytes()]))
-  return [...sheetsOf(store)][0]!
+  return [...restoreChunksOf(store)][0]!
 }
 
 export function sheetTarget(): FuzzTarget {
   const good = goodSheet()
-  const { store, apply } = bornTable(LIMITS)
+  const { store, apply } = bootstrappedTable(LIMITS)
   const alter = (random: Random): Int32Array => {
     if (random.below(4) === 0) {
       const bytes = Uint8Array.from(mutateBytes(random, new Uint8Array(good.buffer), MOST_BYTES))
@@ -66,11 +66,11 @@ export function sheetTarget(): FuzzTarget {
   return target('sheets of a restore', (random, keep) => {
     const sheet = alter(random)
     keep(new Uint8Array(sheet.buffer, 0, sheet.length * 4))
-    if (new SheetReader().fault(sheet) !== null) return
-    apply.apply(sheetEntry(RESTORE, 0, sheet), 1)
+    if (new RestoreChunkValidator().fault(sheet) !== null) return
+    apply.apply(restoreChunkEntry(RESTORE, 0, sheet), 1)
     apply.apply(replaceEntry(RESTORE, 1, false), 2)
-    const reader = new SheetReader()
-    for (const own of sheetsOf(store)) {
+    const reader = new RestoreChunkValidator()
+    for (const own of restoreChunksOf(store)) {
       const fault = reader.fault(own)
       if (fault !== null) throw new Error(`the table writes what it would not read: ${fault}`)
     }

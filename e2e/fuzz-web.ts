@@ -2,10 +2,10 @@
 // with a table behind it. Refuses: sockets; those are the library's.
 
 import type { Random } from '@skep/testing/random.ts'
-import { Shown } from '../tracker/credentials/shown.ts'
+import { PresentedCredential } from '../tracker/credentials/shown.ts'
 import { LocalReplica, MEMBER } from '../tracker/http/local.case.ts'
 import { webCounts } from '../tracker/ws/counters.ts'
-import { type Browser, type Client, Roll } from '../tracker/ws/roll.ts'
+import { type Browser, BrowserRegistry, type Client } from '../tracker/ws/roll.ts'
 import { WebTracker } from '../tracker/ws/tracker.ts'
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
@@ -16,7 +16,7 @@ const id = (n: number): string => `-WW0210-${String(n).padStart(12, '\xff')}`
 class Ear implements Client {
   readonly gone = false
   readonly from = { v6: false, words: new Int32Array(4) }
-  readonly shown = new Shown()
+  readonly shown = new PresentedCredential()
   readonly browsers = new Set<Browser>()
   /** What is said to a browser is JSON whose strings are bytes. */
   send(text: string): boolean {
@@ -53,7 +53,15 @@ export function webTarget(): FuzzTarget {
   void replica.stop()
   const { store, control, producer } = replica
   const tracker = new WebTracker({
-    ...{ store, control, producer, counts: webCounts(), roll: new Roll(), parkForMs: 1000, maxWaiting: 8 },
+    ...{
+      store,
+      control,
+      producer,
+      counts: webCounts(),
+      roll: new BrowserRegistry(),
+      parkForMs: 1000,
+      maxWaiting: 8,
+    },
     ...{ self: { id: MEMBER, incarnation: 1 }, relay: () => {}, seed: 1 },
   })
   const ears = Array.from({ length: 8 }, () => new Ear())

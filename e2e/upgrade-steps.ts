@@ -7,7 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { Random } from '@skep/testing/random.ts'
-import { LEVEL } from '../tracker/swarm/level.ts'
+import { MAX_CLUSTER_VERSION } from '../tracker/swarm/level.ts'
 import { ClusterClient, type Place } from './cluster-client.ts'
 import { memberReady, remove } from './cluster-faults.ts'
 import { History } from './cluster-history.ts'
@@ -150,7 +150,7 @@ class Upgrade {
     replicas.optionsOf = (tree) => (tree === THIS_TREE ? ['--raise-level-after', AGREE_AFTER] : [])
     await this.move(returns, THIS_TREE)
     for (const replica of replicas.all.filter((each) => each !== returns)) await this.move(replica, THIS_TREE)
-    await this.step('the level rises', () => this.levelIs(LEVEL))
+    await this.step('the level rises', () => this.levelIs(MAX_CLUSTER_VERSION))
     await this.refused((await this.followers())[0]!)
     await this.transfer((await this.followers())[0]!)
   }

@@ -1,5 +1,5 @@
-// Steps happen only where what they were chosen for is still so. Whole lives are simulated in sim/; here is
-// what a simulated API server would forgive.
+// Tests that steps execute only while their preconditions still hold. sim/ simulates whole cluster
+// lifecycles; these tests cover details that the simulation would not catch.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -27,7 +27,7 @@ const applyAll = (w: TestWorld): Promise<void> =>
 const lines = (w: TestWorld): readonly string[] =>
   keysOf(w.server.get('Secret', 'ns', 'demo-network-key')!, 'network.key').lines
 
-test('all is made once, in order, and then nothing differs', async () => {
+test('apply creates all objects once, in order, and leaves no drift', async () => {
   const w = testWorld()
   putCluster(w)
   await applyAll(w)
@@ -45,24 +45,24 @@ test('all is made once, in order, and then nothing differs', async () => {
   assert.deepEqual(seen.drift, [])
 })
 
-test('a network key that is there is never made anew, whatever a cache says', async () => {
+test('an existing network key is not regenerated when the cache misses its Secret', async () => {
   const w = testWorld()
   putCluster(w)
   await applyAll(w)
   const [key] = lines(w)
   const cached = w.api.cached
-  const late = {
+  const staleWorld = {
     ...w,
     api: {
       ...w.api,
       cached: (...of: Parameters<typeof cached>) => (of[0] === 'Secret' ? null : cached(...of)),
     },
   }
-  await applyAll(late)
+  await applyAll(staleWorld)
   assert.deepEqual(lines(w), [key])
 })
 
-test('a key is rotated line by line, and only from the lines that were seen', async () => {
+test('key rotation adds, swaps and drops a key, and conflicts if the keys differ from those observed', async () => {
   const w = testWorld()
   putCluster(w)
   await applyAll(w)
@@ -85,7 +85,7 @@ test('a key is rotated line by line, and only from the lines that were seen', as
   assert.deepEqual(lines(w), [fresh])
 })
 
-test('a size is changed only from the size that was seen; whom to ask is known before new pods come', async () => {
+test('resizing conflicts on a stale size, and updates the ConfigMap before it adds pods', async () => {
   const w = testWorld()
   putCluster(w)
   await applyAll(w)
@@ -108,7 +108,7 @@ test('a size is changed only from the size that was seen; whom to ask is known b
   assert.deepEqual(w.done, ['apply StatefulSet demo', 'apply ConfigMap demo-config'])
 })
 
-test('a roll-out evicts who serves, as budgets allow, and deletes who does not', async () => {
+test('a rollout evicts ready pods subject to the disruption budget, and deletes unready pods', async () => {
   const w = testWorld()
   putCluster(w)
   await applyAll(w)
@@ -132,7 +132,7 @@ test('a roll-out evicts who serves, as budgets allow, and deletes who does not',
   assert.deepEqual(w.done, ['delete Pod demo-1', 'evict demo-0'])
 })
 
-test('a volume goes with the Jobs that ended on it: their pods would hold it for ever', async () => {
+test('deleting a claim first deletes the finished Jobs whose pods would block it', async () => {
   const w = testWorld()
   putCluster(w, { restoreFrom: { claimName: 'backups' } })
   await applyAll(w)
@@ -144,7 +144,7 @@ test('a volume goes with the Jobs that ended on it: their pods would hold it for
   assert.deepEqual(w.done, ['delete Job demo-restore-0', 'delete PersistentVolumeClaim data-demo-0'])
 })
 
-test('what belongs to an earlier resource of the name counts as absent', async () => {
+test('objects owned by an earlier TrackerCluster of the same name are treated as absent', async () => {
   const w = testWorld()
   putCluster(w)
   await applyAll(w)

@@ -1,6 +1,6 @@
-// All writing: a step is carried out, once, and only where what it was chosen for is still so. Everything
-// here may be done again after a crash at any point. Refuses: decisions, and steps without their
-// preconditions: whoever was quicker wins, and the next pass looks again.
+// Executes the step that the planner chose. Each step checks its preconditions (UID, size, resource version)
+// and is safe to repeat after a crash at any point. If another writer changed the object first, the step
+// fails and the next reconcile plans again.
 
 import { hkdfSync } from 'node:crypto'
 import { networkKeyName } from '@skep/wire/network-key.ts'
@@ -17,77 +17,80 @@ import {
   CONFLICT,
   type KubeObject,
   type MemberAddress,
-  type MemberAnswer,
+  type MemberResponse,
   type WatchedKind,
 } from './model/ports.ts'
-import { settle } from './model/settle.ts'
-import type { Decided, Step } from './model/steps.ts'
+import { withDefaults } from './model/settle.ts'
+import type { Decisions, Step } from './model/steps.ts'
 import type { TrackerBackup, TrackerCluster } from './model/types.ts'
-import { addressOf, thereIs } from './observe.ts'
+import { addressOf, existingState } from './observe.ts'
 import { memoryOf, type World } from './world.ts'
 
-/** A step that could not be done, in a sentence for people. */
+/** A step could not be executed. The message is shown to users. */
 export class StepFailed extends Error {
   override readonly name = 'StepFailed'
 }
 
 type StepOf<K extends Step['kind']> = Extract<Step, { kind: K }>
 
-/** Returns the resource as it is after the step. Rejects with ApiError or StepFailed. */
-export const act = async (world: World, seen: Observed, step: Step): Promise<TrackerCluster> => {
-  const hands = handsOf(world, seen.resource)
+/** Executes `step` and returns the resulting TrackerCluster. Rejects with `ApiError` or `StepFailed`. */
+export const act = async (world: World, observed: Observed, step: Step): Promise<TrackerCluster> => {
+  const writer = createWriter(world, observed.resource)
   switch (step.kind) {
     case 'none':
     case 'record-birth':
     case 'record-recovery':
-      return seen.resource
+      return observed.resource
     case 'add-finalizer':
     case 'remove-finalizer':
-      return await finalizer(hands, step.kind === 'add-finalizer')
+      return await finalizer(writer, step.kind === 'add-finalizer')
     case 'clear-recover':
-      return await clearRecover(hands, step)
+      return await clearRecover(writer, step)
     case 'apply':
-      await apply(hands, step)
-      return seen.resource
+      await apply(writer, step)
+      return observed.resource
     case 'set-size':
-      await setSize(hands, step)
-      return seen.resource
+      await setSize(writer, step)
+      return observed.resource
     case 'delete-pod':
-      await deletePod(hands, seen, step)
-      return seen.resource
+      await deletePod(writer, observed, step)
+      return observed.resource
     case 'delete-claim':
-      await deleteClaim(hands, seen, step.claim, step.uid)
-      return seen.resource
+      await deleteClaim(writer, observed, step.claim, step.uid)
+      return observed.resource
     case 'grow-claim':
-      await growClaim(hands, step)
-      return seen.resource
+      await growClaim(writer, step)
+      return observed.resource
     case 'replace-member':
-      await replaceMember(hands, seen, step)
-      return seen.resource
+      await replaceMember(writer, observed, step)
+      return observed.resource
     case 'promote':
     case 'demote':
     case 'remove-member':
     case 'transfer':
     case 'drain':
-      await askMember(hands, step)
-      return seen.resource
+      await callMember(writer, step)
+      return observed.resource
     case 'rotate-key':
-      await rotateKey(hands, step)
-      return seen.resource
+      await rotateKey(writer, step)
+      return observed.resource
     case 'run-job':
-      await runJob(hands, step)
-      return seen.resource
+      await runJob(writer, step)
+      return observed.resource
     case 'delete-service':
-      await hands.remove('Service', step.service, step.uid)
-      return seen.resource
+      await writer.remove('Service', step.service, step.uid)
+      return observed.resource
     case 'delete-job':
-      await hands.remove('Job', step.job)
-      return seen.resource
+      await writer.remove('Job', step.job)
+      return observed.resource
   }
 }
 
-/** Writing for one cluster, with a note of each write for the caches to catch up with. */
-type Hands = {
+/**
+ * Write operations for one cluster. Writes are recorded so that the next reconcile can wait for the caches to
+ * catch up.
+ */
+type Writer = {
   readonly world: World
   readonly resource: TrackerCluster
   apply(object: KubeObject): Promise<KubeObject>
@@ -95,7 +98,7 @@ type Hands = {
   remove(kind: WatchedKind, name: string, uid?: string, force?: boolean): Promise<void>
 }
 
-const handsOf = (world: World, resource: TrackerCluster): Hands => {
+const createWriter = (world: World, resource: TrackerCluster): Writer => {
   const { api } = world
   const { name, namespace } = resource.metadata
   const { written } = memoryOf(world, resource)
@@ -123,86 +126,89 @@ const handsOf = (world: World, resource: TrackerCluster): Hands => {
   }
 }
 
-const finalizer = ({ resource, patch }: Hands, wanted: boolean): Promise<TrackerCluster> => {
+const finalizer = ({ resource, patch }: Writer, desired: boolean): Promise<TrackerCluster> => {
   const others = (resource.metadata.finalizers ?? []).filter((f) => f !== FINALIZER)
-  return patch({ finalizers: wanted ? [...others, FINALIZER] : others })
+  return patch({ finalizers: desired ? [...others, FINALIZER] : others })
 }
 
 const clearRecover = async (
-  { resource, patch }: Hands,
+  { resource, patch }: Writer,
   { value }: StepOf<'clear-recover'>,
 ): Promise<TrackerCluster> => {
   const found = Object.entries(resource.metadata.annotations ?? {}).find(([, v]) => v === value)
   return found === undefined ? resource : await patch({ annotations: { [found[0]]: null } })
 }
 
-const wantedOf = ({ world, resource }: Hands, decided: Decided): readonly KubeObject[] => {
-  const s = settle(resource.spec, world.version)
-  return desiredObjects(resource, s, decided, thereIs(world.api, resource), {
+const desiredOf = ({ world, resource }: Writer, decided: Decisions): readonly KubeObject[] => {
+  const s = withDefaults(resource.spec, world.version)
+  return desiredObjects(resource, s, decided, existingState(world.api, resource), {
     key: world.makeKey,
     certificate: world.makeCertificate,
     nowMs: world.nowMs,
   })
 }
 
-const apply = async (hands: Hands, { objects, decided }: StepOf<'apply'>): Promise<void> => {
-  const { api } = hands.world
-  const { certificates } = thereIs(api, hands.resource)
-  for (const object of wantedOf(hands, decided)) {
+const apply = async (writer: Writer, { objects, decided }: StepOf<'apply'>): Promise<void> => {
+  const { api } = writer.world
+  const { certificates } = existingState(api, writer.resource)
+  for (const object of desiredOf(writer, decided)) {
     const { kind, metadata } = object
     if (!objects.some((o) => o.kind === kind && o.name === metadata.name)) continue
-    // A cache that is late must not cost a cluster its key, or clients the authority that they trust: the
-    // server itself is asked before one is made.
+    // Check the API server before generating a Secret. A stale cache must not cause the network key, or a CA
+    // that clients trust, to be replaced.
     const renewed = certificates.has(metadata.name)
     if (kind === 'Secret' && !renewed && (await api.get(kind, metadata.namespace!, metadata.name)) !== null)
       continue
-    await hands.apply(object)
+    await writer.apply(object)
   }
 }
 
-const setSize = async (hands: Hands, step: StepOf<'set-size'>): Promise<void> => {
-  const { name, namespace } = hands.resource.metadata
-  const there = await hands.world.api.get('StatefulSet', namespace, name)
-  const now = (there?.spec as { replicas?: number } | undefined)?.replicas
-  if (there === null || now !== step.from)
+const setSize = async (writer: Writer, step: StepOf<'set-size'>): Promise<void> => {
+  const { name, namespace } = writer.resource.metadata
+  const existing = await writer.world.api.get('StatefulSet', namespace, name)
+  const now = (existing?.spec as { replicas?: number } | undefined)?.replicas
+  if (existing === null || now !== step.from)
     throw new ApiError(CONFLICT, `StatefulSet ${name} has ${now ?? 'no'} replicas, not ${step.from}`)
-  const wanted = wantedOf(hands, step.decided)
-  const config = wanted.find((o) => o.kind === 'ConfigMap' && o.metadata.name === configName(name))!
-  const set = wanted.find((o) => o.kind === 'StatefulSet')!
-  const { resourceVersion } = there.metadata
+  const desired = desiredOf(writer, step.decided)
+  const config = desired.find((o) => o.kind === 'ConfigMap' && o.metadata.name === configName(name))!
+  const set = desired.find((o) => o.kind === 'StatefulSet')!
+  const { resourceVersion } = existing.metadata
   const sized = {
     ...set,
     metadata: { ...set.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) },
   }
-  // New pods have to know whom to ask; those on their way out need not.
-  for (const object of step.to > step.from ? [config, sized] : [sized, config]) await hands.apply(object)
+  // When scaling up, write the ConfigMap first so that new pods find their join addresses. When scaling down,
+  // write it last.
+  for (const object of step.to > step.from ? [config, sized] : [sized, config]) await writer.apply(object)
 }
 
-const deletePod = async (hands: Hands, seen: Observed, step: StepOf<'delete-pod'>): Promise<void> => {
-  const { namespace } = hands.resource.metadata
-  const ready = seen.pods.find((p) => p.uid === step.uid)?.ready === true
-  // A replica that serves goes only where the disruption budget allows it: somebody may be draining a node.
-  // One that does not serve would be held back by the budget for as long as it is broken.
+const deletePod = async (writer: Writer, observed: Observed, step: StepOf<'delete-pod'>): Promise<void> => {
+  const { namespace } = writer.resource.metadata
+  const ready = observed.pods.find((p) => p.uid === step.uid)?.ready === true
+  // Evict a ready pod so that the disruption budget applies, since a node drain may be in progress. Delete an
+  // unready pod directly: the budget would block its eviction for as long as it is broken.
   if (step.why === 'rollout' && ready) {
-    await hands.world.api.evict(namespace, step.pod, step.uid)
-    memoryOf(hands.world, hands.resource).written.deleted(
+    await writer.world.api.evict(namespace, step.pod, step.uid)
+    memoryOf(writer.world, writer.resource).written.deleted(
       'Pod',
       namespace,
       step.pod,
       step.uid,
-      hands.world.nowMs(),
+      writer.world.nowMs(),
     )
-  } else await hands.remove('Pod', step.pod, step.uid, step.force)
+  } else await writer.remove('Pod', step.pod, step.uid, step.force)
 }
 
-/** Only the room: what else its StatefulSet or a restore wrote there is said again as it is. */
-const growClaim = async (hands: Hands, step: StepOf<'grow-claim'>): Promise<void> => {
-  const { name, namespace } = hands.resource.metadata
-  const there = await hands.world.api.get('PersistentVolumeClaim', namespace, step.claim)
-  if (there === null || there.metadata.uid !== step.uid)
+/**
+ * Expands a claim. Only the requested size changes; the storage class is reapplied with its current value.
+ */
+const growClaim = async (writer: Writer, step: StepOf<'grow-claim'>): Promise<void> => {
+  const { name, namespace } = writer.resource.metadata
+  const existing = await writer.world.api.get('PersistentVolumeClaim', namespace, step.claim)
+  if (existing === null || existing.metadata.uid !== step.uid)
     throw new ApiError(CONFLICT, `PersistentVolumeClaim ${step.claim} is another one by now`)
-  const { storageClassName: className } = there.spec as { storageClassName?: string }
-  await hands.apply({
+  const { storageClassName: className } = existing.spec as { storageClassName?: string }
+  await writer.apply({
     apiVersion: 'v1',
     kind: 'PersistentVolumeClaim',
     metadata: { name: step.claim, namespace, uid: step.uid, labels: labels(name, 'replica') },
@@ -214,28 +220,34 @@ const growClaim = async (hands: Hands, step: StepOf<'grow-claim'>): Promise<void
 }
 
 /**
- * Pods of Jobs that have ended hold their volume as well: a claim waits for all pods that name it, for ever.
+ * Deletes a claim and the finished Jobs that used it. PVC protection would otherwise wait forever for the
+ * pods of those Jobs.
  */
-const deleteClaim = async (hands: Hands, seen: Observed, claim: string, uid: string): Promise<void> => {
-  const ordinal = seen.claims.find((c) => c.name === claim)?.ordinal
-  for (const ended of seen.jobs.filter((j) => j.ordinal === ordinal && j.state !== 'running'))
-    await hands.remove('Job', ended.name)
-  await hands.remove('PersistentVolumeClaim', claim, uid)
+const deleteClaim = async (writer: Writer, observed: Observed, claim: string, uid: string): Promise<void> => {
+  const ordinal = observed.claims.find((c) => c.name === claim)?.ordinal
+  for (const ended of observed.jobs.filter((j) => j.ordinal === ordinal && j.state !== 'running'))
+    await writer.remove('Job', ended.name)
+  await writer.remove('PersistentVolumeClaim', claim, uid)
 }
 
-const replaceMember = async (hands: Hands, seen: Observed, step: StepOf<'replace-member'>): Promise<void> => {
-  // The claim first: it waits for its pod, and the pod that follows waits for a new one.
-  if (step.claimUid !== null) await deleteClaim(hands, seen, step.claim, step.claimUid)
-  if (step.podUid !== null) await hands.remove('Pod', step.pod, step.podUid, true)
+const replaceMember = async (
+  writer: Writer,
+  observed: Observed,
+  step: StepOf<'replace-member'>,
+): Promise<void> => {
+  // Delete the claim first. Its deletion waits for the old pod, and the replacement pod then waits for a new
+  // claim.
+  if (step.claimUid !== null) await deleteClaim(writer, observed, step.claim, step.claimUid)
+  if (step.podUid !== null) await writer.remove('Pod', step.pod, step.podUid, true)
 }
 
-const askMember = async (
-  hands: Hands,
+const callMember = async (
+  writer: Writer,
   step: StepOf<'promote' | 'demote' | 'remove-member' | 'transfer' | 'drain'>,
 ): Promise<void> => {
-  const { members } = hands.world
-  const at = memberAddress(hands, step.at)
-  const answer = await (step.kind === 'promote'
+  const { members } = writer.world
+  const at = memberAddress(writer, step.at)
+  const response = await (step.kind === 'promote'
     ? members.promote(at, step.members)
     : step.kind === 'demote'
       ? members.demote(at, step.members)
@@ -244,28 +256,28 @@ const askMember = async (
         : step.kind === 'drain'
           ? members.drain(at, step.undo)
           : members.transfer(at, step.to))
-  assertDone(step.at, answer)
+  assertDone(step.at, response)
 }
 
-const assertDone = (pod: string, answer: MemberAnswer): void => {
-  if (answer.kind === 'done') return
-  const how = { later: 'not now', refused: 'refused', unknown: 'no answer' }[answer.kind]
-  throw new StepFailed(`${pod}: ${how}: ${answer.sentence}`)
+const assertDone = (pod: string, response: MemberResponse): void => {
+  if (response.kind === 'done') return
+  const how = { later: 'not now', refused: 'refused', unknown: 'no answer' }[response.kind]
+  throw new StepFailed(`${pod}: ${how}: ${response.sentence}`)
 }
 
-const memberAddress = ({ world, resource }: Hands, pod: string): MemberAddress => {
+const memberAddress = ({ world, resource }: Writer, pod: string): MemberAddress => {
   const object = world.api.cached('Pod', resource.metadata.namespace, pod)
   const address = object === null ? null : addressOf(resource, object)
   if (address === null) throw new StepFailed(`${pod} has no address any more`)
   return address
 }
 
-const rotateKey = async (hands: Hands, step: StepOf<'rotate-key'>): Promise<void> => {
-  const { world, resource } = hands
+const rotateKey = async (writer: Writer, step: StepOf<'rotate-key'>): Promise<void> => {
+  const { world, resource } = writer
   const { namespace } = resource.metadata
   const secret = await world.api.get('Secret', namespace, step.secretName)
   if (secret === null) throw new StepFailed(`Secret ${step.secretName} is gone`)
-  const { lines } = keysOf(secret, settle(resource.spec, world.version).networkKey.key)
+  const { lines } = keysOf(secret, withDefaults(resource.spec, world.version).networkKey.key)
   const names = lines.map((line) => networkKeyName(line, hkdfSync))
   if (names.join() !== step.from.join())
     throw new ApiError(CONFLICT, `Secret ${step.secretName} holds other keys by now`)
@@ -274,34 +286,34 @@ const rotateKey = async (hands: Hands, step: StepOf<'rotate-key'>): Promise<void
     swap: { lines: [...lines.slice(-1), ...lines.slice(0, -1)], phase: 'Swapping' },
     drop: { lines: lines.slice(0, 1), phase: 'Done' },
   } as const
-  const wanted = hashed(keySecret(resource, { ...next[step.phase], rotation: step.rotation }))
+  const desired = hashed(keySecret(resource, { ...next[step.phase], rotation: step.rotation }))
   const { resourceVersion } = secret.metadata
-  const pinned = { ...wanted.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) }
-  await hands.apply({ ...wanted, metadata: pinned })
+  const pinned = { ...desired.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) }
+  await writer.apply({ ...desired, metadata: pinned })
   memoryOf(world, resource).keys = next[step.phase].lines
 }
 
-const runJob = async (hands: Hands, { purpose, ordinal }: StepOf<'run-job'>): Promise<void> => {
-  const { world, resource } = hands
+const runJob = async (writer: Writer, { purpose, ordinal }: StepOf<'run-job'>): Promise<void> => {
+  const { world, resource } = writer
   const { name, namespace } = resource.metadata
-  const s = settle(resource.spec, world.version)
+  const s = withDefaults(resource.spec, world.version)
   if ((await world.api.get('Job', namespace, jobName(name, purpose, ordinal))) !== null) return
-  const source = purpose === 'restore' ? restoreSource(hands) : null
+  const source = purpose === 'restore' ? restoreSource(writer) : null
   if (purpose === 'restore') {
-    // Its StatefulSet is made only when the volume is filled, and takes what it finds by name.
+    // Create the claim here: the StatefulSet is created only after the restore, and adopts the claim by name.
     const claim = claimName(name, ordinal)
     if ((await world.api.get('PersistentVolumeClaim', namespace, claim)) === null)
-      await hands.apply({
+      await writer.apply({
         apiVersion: 'v1',
         kind: 'PersistentVolumeClaim',
         metadata: { name: claim, namespace, labels: labels(name, 'replica') },
         spec: claimSpec(s.storage) as Record<string, unknown>,
       })
   }
-  await hands.apply(job(resource, s, purpose, ordinal, source))
+  await writer.apply(job(resource, s, purpose, ordinal, source))
 }
 
-const restoreSource = ({ world, resource }: Hands): RestoreSource => {
+const restoreSource = ({ world, resource }: Writer): RestoreSource => {
   const { backup, claimName: claim, file } = resource.spec.restoreFrom ?? {}
   if (claim !== undefined) return { claimName: claim, ...(file === undefined ? {} : { file }) }
   if (backup === undefined) throw new StepFailed('spec.restoreFrom names neither a backup nor a claim')

@@ -1,4 +1,4 @@
-// TrackerBackup: one Job or a schedule, what came of it in status, and which files are kept.
+// Tests TrackerBackup reconciliation (Job, CronJob and status) and the naming and ordering of backup files.
 
 import assert from 'node:assert/strict'
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -21,18 +21,18 @@ const put = ({ server }: TestWorld, spec: Partial<TrackerBackup['spec']> = {}): 
 }
 const status = ({ server }: TestWorld): NonNullable<TrackerBackup['status']> =>
   (server.get('TrackerBackup', 'ns', 'b') as unknown as TrackerBackup).status!
-const said = (w: TestWorld): string => {
+const readyCondition = (w: TestWorld): string => {
   const [c] = status(w).conditions ?? []
   return `${c?.status} ${c?.reason}: ${c?.message}`
 }
 
-/** The Job of that name ends, and its pod says so. */
-const end = (
+/** Marks the named Job as finished and creates its pod with the given termination message. */
+const finishJob = (
   { server }: TestWorld,
   name: string,
   type: 'Complete' | 'Failed',
   at: string,
-  word: string,
+  message: string,
 ): void => {
   const job = server.get('Job', 'ns', name)!
   server.update(job, {
@@ -50,36 +50,42 @@ const end = (
       labels: { ...job.metadata.labels, 'batch.kubernetes.io/job-name': name },
     },
     spec: {},
-    status: { containerStatuses: [{ state: { terminated: { message: word, finishedAt: at } } }] },
+    status: { containerStatuses: [{ state: { terminated: { message: message, finishedAt: at } } }] },
   })
 }
 
-test('one snapshot: a claim and a Job once the cluster is there, then the file in status', async () => {
+test('a one-time backup creates a claim and a Job once the cluster exists, and reports the file in status', async () => {
   const w = testWorld()
   put(w)
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(said(w), 'Unknown NoCluster: there is no TrackerCluster demo')
+  assert.equal(readyCondition(w), 'Unknown NoCluster: there is no TrackerCluster demo')
   putCluster(w, {}, { clusterID: 'c', replicas: 3 })
   await reconcileBackup(w, 'ns', 'b')
   assert.deepEqual(
     w.done.filter((d) => d.startsWith('apply')),
     ['apply PersistentVolumeClaim b-backup', 'apply Job b-backup'],
   )
-  end(w, 'b-backup', 'Complete', '2026-01-03T12:00:09Z', '{"file":"demo-20260103T120001Z.skep","bytes":42}')
+  finishJob(
+    w,
+    'b-backup',
+    'Complete',
+    '2026-01-03T12:00:09Z',
+    '{"file":"demo-20260103T120001Z.skep","bytes":42}',
+  )
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(said(w), 'True Saved: demo-20260103T120001Z.skep was saved at 2026-01-03T12:00:09Z')
+  assert.equal(readyCondition(w), 'True Saved: demo-20260103T120001Z.skep was saved at 2026-01-03T12:00:09Z')
   assert.deepEqual(
     [status(w).lastFile, status(w).lastBytes, status(w).lastSuccess],
     ['demo-20260103T120001Z.skep', 42, '2026-01-03T12:00:09Z'],
   )
-  // What is saved stays said when its Job and pod are gone.
+  // The status keeps the last backup after its Job and pod are deleted.
   w.server.delete('Job', 'ns', 'b-backup', {})
   w.server.delete('Pod', 'ns', 'b-backup-pod', { force: true })
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(status(w).lastFile, 'demo-20260103T120001Z.skep')
 })
 
-test('a schedule: a CronJob that follows the size of the cluster; a failure is told with its reason', async () => {
+test('a scheduled backup creates a CronJob that tracks the cluster size, and reports why a run failed', async () => {
   const w = testWorld()
   putCluster(w, {}, { clusterID: 'c', replicas: 3 })
   put(w, { schedule: '0 3 * * *', storage: { claimName: 'disk' } })
@@ -99,13 +105,19 @@ test('a schedule: a CronJob that follows the size of the cluster; a failure is t
     metadata: { name: 'b-backup-1', namespace: 'ns', labels: { 'skep.dev/backup': 'b' } },
     spec: {},
   })
-  end(w, 'b-backup-1', 'Failed', '2026-01-04T03:00:00Z', 'no replica gave its table: connection refused')
+  finishJob(
+    w,
+    'b-backup-1',
+    'Failed',
+    '2026-01-04T03:00:00Z',
+    'no replica gave its table: connection refused',
+  )
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(said(w), 'False Failed: no replica gave its table: connection refused')
+  assert.equal(readyCondition(w), 'False Failed: no replica gave its table: connection refused')
   assert.match(status(w).lastFailure ?? '', /^2026-01-04T03:00:00Z: no replica/)
 })
 
-test('files are named by time, and only whole ones of the same cluster count', () => {
+test('backup files are named by time, and listing skips partial files and other clusters', () => {
   assert.equal(fileName('demo', Date.parse('2026-11-21T14:05:01.999Z')), 'demo-20261121T140501Z.skep')
   const names = [
     'demo-20251231T235959Z.skep',
@@ -118,7 +130,7 @@ test('files are named by time, and only whole ones of the same cluster count', (
   assert.equal(newestFirst(names, null)[0], 'demo-2-20260102T000000Z.skep')
 })
 
-test('a volume is emptied but for what its file system keeps there', async () => {
+test('purge empties a volume except for lost+found', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-purge-'))
   for (const name of ['network.key', 'lost+found']) writeFileSync(join(folder, name), '')
   assert.equal(await purgeRun(['--data-dir', folder]), 0)

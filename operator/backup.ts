@@ -1,22 +1,22 @@
-// A pass over one TrackerBackup: its claim, its Job or CronJob, and what came of them. Refuses: to take
-// snapshots itself (jobs/backup.ts, in a pod of its own), and to delete files of a backup that is deleted.
+// Reconciles a TrackerBackup: its claim, its Job or CronJob, and its status. The snapshot itself is taken by
+// jobs/backup.ts in the Job's pod. Deleting a TrackerBackup does not delete its files.
 
 import { backupRun, backupVolume } from './desired/backup.ts'
 import { difference } from './desired/drift.ts'
 import { hashed } from './desired/objects.ts'
 import { BACKUP_LABEL } from './model/labels.ts'
 import type { KubeObject } from './model/ports.ts'
-import { settle, withRepository } from './model/settle.ts'
+import { withDefaults, withRepository } from './model/settle.ts'
 import type { Condition, TrackerBackup, TrackerCluster } from './model/types.ts'
 import { rfc3339 } from './model/units.ts'
-import { statefulSetSeen } from './observe-objects.ts'
+import { observeStatefulSet } from './observe-objects.ts'
 import { writeIfNew } from './status.ts'
 import type { World } from './world.ts'
 
-const AGAIN_MS = 10_000
-const LOOK_MS = 60_000
+const REQUEUE_RUNNING_MS = 10_000
+const REQUEUE_IDLE_MS = 60_000
 
-/** When to come again, milliseconds; null: it is gone. */
+/** Returns the requeue delay in milliseconds, or null if the TrackerBackup was deleted. */
 export const reconcileBackup = async (
   world: World,
   namespace: string,
@@ -27,7 +27,7 @@ export const reconcileBackup = async (
   const backup = found as unknown as TrackerBackup
   const cluster = world.api.cached('TrackerCluster', namespace, backup.spec.clusterName)
   if (cluster !== null)
-    await makeObjects(world, backup, withRepository(cluster as unknown as TrackerCluster, world.repository))
+    await applyObjects(world, backup, withRepository(cluster as unknown as TrackerCluster, world.repository))
   const runs = runsOf(world, backup)
   const status = statusOf(world, backup, cluster === null, runs)
   const [condition] = status.conditions
@@ -40,10 +40,10 @@ export const reconcileBackup = async (
       message: condition.message,
     })
   await writeIfNew(world, found, status)
-  return runs.some((r) => r.state === 'running') ? AGAIN_MS : LOOK_MS
+  return runs.some((r) => r.state === 'running') ? REQUEUE_RUNNING_MS : REQUEUE_IDLE_MS
 }
 
-const makeObjects = async (
+const applyObjects = async (
   { api, version }: World,
   backup: TrackerBackup,
   cluster: TrackerCluster,
@@ -52,21 +52,22 @@ const makeObjects = async (
   const volume = backupVolume(backup)
   if (volume !== null && api.cached('PersistentVolumeClaim', namespace, volume.metadata.name) === null)
     await api.apply(volume)
-  // Nobody to ask before the birth: a Job would only fail.
+  // A Job would fail until the cluster has bootstrapped.
   if (cluster.status?.clusterID === undefined) return
   const size = cluster.status.replicas ?? 1
-  const s = settle(cluster.spec, version)
+  const s = withDefaults(cluster.spec, version)
   const set = api.cached('StatefulSet', cluster.metadata.namespace, cluster.metadata.name)
-  // A wish for a certificate that no replica has yet would keep the backup waiting for it.
-  const plain = set === null || statefulSetSeen(set).tls === 'off'
+  // Follow the StatefulSet, not the spec: if TLS is requested but not yet rolled out, the backup would wait
+  // for a missing certificate.
+  const plain = set === null || observeStatefulSet(set).tls === 'off'
   const settled = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
   const run = hashed(backupRun(backup, cluster, settled, size))
   const kind = run.kind as 'Job' | 'CronJob'
-  const there = api.cached(kind, namespace, run.metadata.name)
-  // A Job can never be changed; the one snapshot that was asked for is what it was.
-  if (there === null || (kind === 'CronJob' && difference(run, there) !== null)) await api.apply(run)
+  const existing = api.cached(kind, namespace, run.metadata.name)
+  // Jobs are immutable, so only a CronJob is updated.
+  if (existing === null || (kind === 'CronJob' && difference(run, existing) !== null)) await api.apply(run)
   const other = kind === 'Job' ? 'CronJob' : 'Job'
-  // A schedule was added or taken away.
+  // Delete the other kind of object in case a schedule was added or removed.
   if (api.cached(other, namespace, run.metadata.name) !== null)
     await api.delete(other, namespace, run.metadata.name, {})
 }
@@ -90,14 +91,14 @@ type JobStatus = {
   }[]
 }
 
-/** The newest first. */
+/** Returns the backup's runs, newest first. */
 const runsOf = ({ api }: World, { metadata }: TrackerBackup): Run[] => {
-  const mine = { [BACKUP_LABEL]: metadata.name }
-  const pods = api.list('Pod', metadata.namespace, mine)
-  const runs = api.list('Job', metadata.namespace, mine).map((job): Run => {
+  const selector = { [BACKUP_LABEL]: metadata.name }
+  const pods = api.list('Pod', metadata.namespace, selector)
+  const runs = api.list('Job', metadata.namespace, selector).map((job): Run => {
     const status = (job.status ?? {}) as JobStatus
     const ended = status.conditions?.find((c) => c.status === 'True' && /^(Complete|Failed)$/.test(c.type))
-    const word = lastWord(
+    const message = terminationMessage(
       pods.filter((p) => p.metadata.labels?.['batch.kubernetes.io/job-name'] === job.metadata.name),
     )
     if (ended === undefined)
@@ -113,11 +114,11 @@ const runsOf = ({ api }: World, { metadata }: TrackerBackup): Run[] => {
       return {
         state: 'failed',
         at,
-        message: word === '' ? (ended.message ?? '') : word,
+        message: message === '' ? (ended.message ?? '') : message,
         file: null,
         bytes: null,
       }
-    return { state: 'succeeded', at, message: '', ...fileOf(word) }
+    return { state: 'succeeded', at, message: '', ...fileOf(message) }
   })
   return runs.sort((a, b) => (a.at < b.at ? 1 : -1))
 }
@@ -126,25 +127,25 @@ type Terminated = {
   readonly state?: { readonly terminated?: { readonly message?: string; readonly finishedAt?: string } }
 }
 
-/** What the newest pod of a Job said in the end. */
-const lastWord = (pods: readonly KubeObject[]): string => {
-  const words = pods.flatMap((pod) => {
+/** Returns the last line of the termination message of a Job's most recently finished pod. */
+const terminationMessage = (pods: readonly KubeObject[]): string => {
+  const messages = pods.flatMap((pod) => {
     const statuses = (pod.status as { containerStatuses?: readonly Terminated[] } | undefined)
       ?.containerStatuses
     const ended = statuses?.[0]?.state?.terminated
     return ended === undefined ? [] : [{ at: ended.finishedAt ?? '', text: (ended.message ?? '').trim() }]
   })
   return (
-    words
+    messages
       .sort((a, b) => (a.at < b.at ? 1 : -1))[0]
       ?.text.split('\n')
       .at(-1) ?? ''
   )
 }
 
-const fileOf = (word: string): { file: string | null; bytes: number | null } => {
+const fileOf = (message: string): { file: string | null; bytes: number | null } => {
   try {
-    const { file, bytes } = JSON.parse(word) as { file?: unknown; bytes?: unknown }
+    const { file, bytes } = JSON.parse(message) as { file?: unknown; bytes?: unknown }
     return {
       file: typeof file === 'string' ? file : null,
       bytes: typeof bytes === 'number' ? bytes : null,
@@ -160,13 +161,13 @@ const statusOf = (world: World, backup: TrackerBackup, orphan: boolean, runs: re
   const good = runs.find((r) => r.state === 'succeeded')
   const bad = runs.find((r) => r.state === 'failed')
   const before = backup.status ?? {}
-  // Jobs are deleted after a while; what they did is still so.
+  // Old Jobs are garbage collected, so fall back to the previous status.
   const lastSuccess = good?.at ?? before.lastSuccess
   const lastFile = good?.file ?? before.lastFile
   const lastBytes = good?.bytes ?? before.lastBytes
   const lastFailure = bad === undefined ? before.lastFailure : `${bad.at}: ${bad.message}`
   const failedLast = bad !== undefined && (good === undefined || bad.at > good.at)
-  const said = failedLast
+  const readyCondition = failedLast
     ? { status: 'False' as const, reason: 'Failed', message: bad.message }
     : lastSuccess !== undefined
       ? {
@@ -191,9 +192,10 @@ const statusOf = (world: World, backup: TrackerBackup, orphan: boolean, runs: re
     conditions: [
       {
         type: 'Ready',
-        ...said,
+        ...readyCondition,
         observedGeneration: backup.metadata.generation,
-        lastTransitionTime: old?.status === said.status ? old.lastTransitionTime : rfc3339(world.nowMs()),
+        lastTransitionTime:
+          old?.status === readyCondition.status ? old.lastTransitionTime : rfc3339(world.nowMs()),
       },
     ],
   }

@@ -1,11 +1,11 @@
-// Options of the operator: flag before variable before default, and a sentence for what is wrong.
+// Tests operator option parsing: precedence, `--print-config` and error messages.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { UsageError } from '@skep/cli/command.ts'
 import { readConfig } from './config.ts'
 
-test('a flag wins over its variable, a variable over the default', () => {
+test('a flag overrides its environment variable, which overrides the default', () => {
   const { config } = readConfig(['--namespaces=a, b', '--leader-elect'], {
     SKEP_OPERATOR_NAMESPACES: 'c',
     SKEP_OPERATOR_WORKERS: '9',
@@ -18,15 +18,15 @@ test('a flag wins over its variable, a variable over the default', () => {
   assert.equal(readConfig(['--leader-elect=off'], {}).config.leaderElect, false)
 })
 
-test('what is printed says where each value comes from, and can be read again by eye', () => {
+test('--print-config shows the source of each value', () => {
   const { print } = readConfig(['--print-config', '--metrics-port', '0'], { SKEP_OPERATOR_LEASE: 'x' })
   assert.match(print ?? '', /^metrics-port: 0 {2}# flag$/m)
   assert.match(print ?? '', /^lease: x {2}# variable$/m)
   assert.match(print ?? '', /^workers: 4 {2}# default$/m)
 })
 
-test('what is wrong is named', () => {
-  for (const [args, wrong] of [
+test('errors name the invalid option or value', () => {
+  for (const [args, expected] of [
     [['--workers', '65'], /--workers: must be a whole number from 1 to 64/],
     [['--metrics-port', 'x'], /--metrics-port/],
     [['--leader-elect=yes'], /--leader-elect: must be on or off/],
@@ -35,7 +35,7 @@ test('what is wrong is named', () => {
   ] as const)
     assert.throws(
       () => readConfig(args, {}),
-      (error) => error instanceof UsageError && wrong.test(error.message),
+      (error) => error instanceof UsageError && expected.test(error.message),
     )
   assert.throws(() => readConfig(['--worker', '1'], {}), /--workers/)
 })

@@ -1,24 +1,24 @@
-// Options of `skep operator`: a flag, or a variable SKEP_OPERATOR_*, or a default. Refuses: options of
-// clusters; those are fields of their resources.
+// Parses the options of `skep operator` from flags, SKEP_OPERATOR_* environment variables and defaults, in
+// that order of precedence. Per-cluster settings are fields of the custom resources instead.
 
 import { Flag, newCommand, UsageError } from '@skep/cli/command.ts'
 import { LEVELS, type Level } from './log.ts'
 
 export type OperatorConfig = {
-  /** Empty: all. */
+  /** Namespaces to watch. Empty means all namespaces. */
   readonly namespaces: readonly string[]
   readonly leaderElect: boolean
   readonly lease: string
-  /** '' : that of the service account. */
+  /** Namespace of the Lease. Empty means the service account's namespace. */
   readonly leaseNamespace: string
-  /** /metrics, /livez, /readyz; 0: none. */
+  /** Port for /metrics, /livez and /readyz. 0 disables the server. */
   readonly metricsPort: number
   readonly metricsHost: string
-  /** Passes at once. */
+  /** Maximum number of concurrent reconciles. */
   readonly workers: number
-  /** Every cluster gets a pass so often, whatever happens, seconds. */
+  /** Interval at which every resource is reconciled even if nothing changed. */
   readonly resyncSeconds: number
-  /** Of the image of replicas whose resource names none; '' : none. */
+  /** Default image repository for TrackerClusters that specify none. Empty means no default. */
   readonly imageRepository: string
   readonly logLevel: Level
 }
@@ -27,19 +27,19 @@ type Field = {
   readonly key: keyof OperatorConfig
   readonly flag: string
   readonly value: string
-  /** What the flag means without a value; absent: it needs one. */
+  /** Value used when the flag is given without an argument. If unset, the flag requires one. */
   readonly bare?: string
   readonly help: string
   readonly fallback: string
   readonly read: (text: string) => unknown
 }
 
-const whole =
-  (least: number, most: number) =>
+const integerInRange =
+  (min: number, max: number) =>
   (text: string): number => {
     const n = Number(text)
-    if (!/^\d+$/.test(text) || n < least || n > most)
-      throw new UsageError(`must be a whole number from ${least} to ${most}, not "${text}"`)
+    if (!/^\d+$/.test(text) || n < min || n > max)
+      throw new UsageError(`must be a whole number from ${min} to ${max}, not "${text}"`)
     return n
   }
 const NAME = /^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/
@@ -97,7 +97,7 @@ export const FIELDS: readonly Field[] = [
     value: 'port',
     help: 'TCP port of /metrics, /livez and /readyz; 0: none.',
     fallback: '8080',
-    read: whole(0, 65535),
+    read: integerInRange(0, 65535),
   },
   {
     key: 'metricsHost',
@@ -113,7 +113,7 @@ export const FIELDS: readonly Field[] = [
     value: 'number',
     help: 'Passes at once, 1 to 64; never two over one cluster.',
     fallback: '4',
-    read: whole(1, 64),
+    read: integerInRange(1, 64),
   },
   {
     key: 'resyncSeconds',
@@ -121,7 +121,7 @@ export const FIELDS: readonly Field[] = [
     value: 'seconds',
     help: 'Each resource gets a pass so often even if nothing happens, 10 to 86400.',
     fallback: '300',
-    read: whole(10, 86_400),
+    read: integerInRange(10, 86_400),
   },
   {
     key: 'imageRepository',
@@ -148,7 +148,10 @@ export const variableOf = (flag: string): string => `SKEP_OPERATOR_${flag.toUppe
 
 export type Parsed = { readonly config: OperatorConfig; readonly print: string | null }
 
-/** Throws UsageError, or commander's own error for unknown flags and for help that was asked for. */
+/**
+ * Parses the options. Throws `UsageError` for invalid values, and a commander error for unknown flags or
+ * `--help`.
+ */
 export const readConfig = (args: readonly string[], environment: NodeJS.ProcessEnv): Parsed => {
   const command = newCommand(
     'skep operator',

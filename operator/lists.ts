@@ -1,5 +1,5 @@
-// The access lists and settings of a cluster over a replica's control API.
-// Refuses: decisions; and half a list: it is replaced whole, if it is still the one that was seen.
+// Reads and writes a cluster's access lists and settings through a replica's control API. A list is replaced
+// atomically, and only if its revision has not changed.
 
 import {
   AccessList,
@@ -11,30 +11,30 @@ import type { ControlClients } from './members.ts'
 import type { MemberAddress } from './model/ports.ts'
 import type { TorrentPolicy, TrackerClusterSpec } from './model/types.ts'
 
-/** Networks: those whose clients get no answer; the others hold torrents. */
+/** `Networks` is the list of denied client networks. The other lists hold torrents. */
 type List = TorrentPolicy['spec']['list'] | 'Networks'
-export type AccessSeen = {
+export type ObservedAccessList = {
   readonly active: boolean
   readonly revision: number
-  /** 40 hexadecimal digits each, sorted: info_hashes, or networks as wire/network.ts writes them. */
+  /** Sorted entries of 40 hexadecimal digits: info hashes, or networks in the encoding of wire/network.ts. */
   readonly hashes: readonly string[]
 }
 
 export type Lists = {
-  read(at: MemberAddress, list: List): Promise<AccessSeen>
-  /** Returns the new revision. Rejects when the list has another revision by now. */
+  read(at: MemberAddress, list: List): Promise<ObservedAccessList>
+  /** Replaces the list and returns its new revision. Rejects if the current revision is not `revision`. */
   replace(at: MemberAddress, list: List, hashes: readonly string[], revision: number): Promise<number>
   off(at: MemberAddress, list: List): Promise<void>
-  settings(at: MemberAddress): Promise<Partial<KeptSettings>>
-  setSettings(at: MemberAddress, wanted: Partial<KeptSettings>): Promise<void>
+  settings(at: MemberAddress): Promise<Partial<ManagedSettings>>
+  setSettings(at: MemberAddress, desired: Partial<ManagedSettings>): Promise<void>
 }
 
-/** Settings of the cluster that are fields of its specification. */
-export type KeptSettings = Required<Pick<TrackerClusterSpec, 'allowPrivate' | 'tickets'>>
+/** Cluster-wide settings that are also fields of the spec. */
+export type ManagedSettings = Required<Pick<TrackerClusterSpec, 'allowPrivate' | 'tickets'>>
 
 const LISTS = { Allow: AccessList.ALLOW, Deny: AccessList.DENY, Networks: AccessList.NETWORKS } as const
 const PRIVATE = { auto: AllowPrivate.AUTO, on: AllowPrivate.ON, off: AllowPrivate.OFF } as const
-const TICKETS = {
+const PASSKEY_MODES = {
   off: TicketMode.OFF,
   optional: TicketMode.OPTIONAL,
   required: TicketMode.REQUIRED,
@@ -69,15 +69,15 @@ export const liveLists = (clients: ControlClients): Lists => {
     async settings(at) {
       const { settings } = await clients(at).getSettings({}, { timeoutMs })
       return {
-        ...found('allowPrivate', PRIVATE, settings?.allowPrivate),
-        ...found('tickets', TICKETS, settings?.tickets),
+        ...enumField('allowPrivate', PRIVATE, settings?.allowPrivate),
+        ...enumField('tickets', PASSKEY_MODES, settings?.tickets),
       }
     },
     async setSettings(at, { allowPrivate, tickets }) {
       await clients(at).changeSettings(
         {
           ...(allowPrivate === undefined ? {} : { allowPrivate: PRIVATE[allowPrivate] }),
-          ...(tickets === undefined ? {} : { tickets: TICKETS[tickets] }),
+          ...(tickets === undefined ? {} : { tickets: PASSKEY_MODES[tickets] }),
         },
         { timeoutMs },
       )
@@ -85,8 +85,8 @@ export const liveLists = (clients: ControlClients): Lists => {
   }
 }
 
-/** The name of a value; nothing for one that an older replica does not say. */
-const found = <K extends string>(
+/** Returns `{ [key]: name }` for an enum value, or an empty object if an older replica does not report it. */
+const enumField = <K extends string>(
   key: K,
   names: Readonly<Record<string, number>>,
   value: number | undefined,

@@ -1,5 +1,5 @@
-// The operator's log: a JSON object a line, on standard output.
-// Refuses: secrets; nothing that holds a key is ever given to it.
+// The operator's logger, which writes one JSON object per line to standard output. Callers must never pass it
+// keys or other secrets.
 
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 
@@ -8,8 +8,8 @@ export const LEVELS: readonly Level[] = ['debug', 'info', 'warn', 'error']
 export type Log = (level: Level, message: string, fields?: Readonly<Record<string, unknown>>) => void
 
 export const openLog =
-  (least: Level, write: (line: string) => void = (line) => STANDARD_OUTPUT.write(line)): Log =>
+  (minLevel: Level, write: (line: string) => void = (line) => STANDARD_OUTPUT.write(line)): Log =>
   (level, msg, fields = {}) => {
-    if (LEVELS.indexOf(level) < LEVELS.indexOf(least)) return
+    if (LEVELS.indexOf(level) < LEVELS.indexOf(minLevel)) return
     write(`${JSON.stringify({ level, time: new Date().toISOString(), name: 'operator', msg, ...fields })}\n`)
   }

@@ -1,5 +1,6 @@
-// `skep operator`: caches, the Lease, passes. Whatever it is doing, it may be killed: the next one looks and
-// goes on. Refuses: to work without the Lease, and on caches that were never filled.
+// Entry point of `skep operator`. Starts the watch caches, acquires the Lease and runs the reconcile workers.
+// Reconciliation starts only after the caches have synced and the Lease is held. The process may be killed at
+// any time; the next leader continues from the observed state.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -26,14 +27,14 @@ import { type Metrics, newMetrics } from './metrics.ts'
 import { ApiError, CONFLICT } from './model/ports.ts'
 import { reconcilePolicy } from './policy.ts'
 import { newQueue, type Queue } from './queue.ts'
-import { type Pass, reasonOf, reconcile } from './reconcile.ts'
-import { keepSettings } from './settings.ts'
-import { keyOf, partsOf, wokenBy, work } from './work.ts'
+import { type ReconcileResult, reasonOf, reconcile } from './reconcile.ts'
+import { syncSettings } from './settings.ts'
+import { keyOf, keysToReconcile, partsOf, work } from './work.ts'
 import { clusterKey, type World } from './world.ts'
 
-/** After a signal, passes that are under way may end, milliseconds. */
+/** Grace period for running reconciles after a stop signal. */
 const STOP_MS = 10_000
-/** A watch that neither heard nor tried anything for so long does not come back by itself, milliseconds. */
+/** Liveness fails if a watch has neither received data nor retried for this long. */
 const STUCK_MS = 2 * SILENT_MS
 
 export async function operatorCommand(args: string[]): Promise<number> {
@@ -51,7 +52,7 @@ export async function operatorCommand(args: string[]): Promise<number> {
   }
 }
 
-/** What the operator's Jobs run, in pods of their own. */
+/** Subcommands that run in Job pods. */
 const JOBS: Readonly<Record<string, () => Promise<(args: string[]) => Promise<number>>>> = {
   'backup-run': async () => (await import('./jobs/backup.ts')).backupRun,
   'restore-run': async () => (await import('./jobs/backup.ts')).restoreRun,
@@ -82,7 +83,7 @@ async function operate(config: OperatorConfig): Promise<number> {
     namespaces: config.namespaces,
     instance: hostname(),
     onChange(kind, change) {
-      for (const key of wokenBy(kind, change, marks)) queue.add(key, REAL_CLOCK.nowMs())
+      for (const key of keysToReconcile(kind, change, marks)) queue.add(key, REAL_CLOCK.nowMs())
       wake()
     },
     onError: (message) => log('warn', 'a watch broke and is begun again', { reason: message }),
@@ -106,9 +107,9 @@ async function operate(config: OperatorConfig): Promise<number> {
       config.workers,
       REAL_CLOCK,
       stop.signal,
-      passOf(world, lists, metrics, log),
+      reconcilerOf(world, lists, metrics, log),
       (key, error, ms) =>
-        log(isUsual(error) ? 'debug' : 'warn', 'a pass failed', {
+        log(isConflict(error) ? 'debug' : 'warn', 'a pass failed', {
           key,
           reason: reasonOf(error),
           again_ms: Math.round(ms),
@@ -118,22 +119,27 @@ async function operate(config: OperatorConfig): Promise<number> {
     resync(api, queue, config, stop.signal, working.wake)
     return working.ended
   }
-  const code = config.leaderElect ? await whileLeading(kube, config, stop, log, begin) : await alone(begin)
+  const code = config.leaderElect
+    ? await whileLeading(kube, config, stop, log, begin)
+    : await runWithoutElection(begin)
   stop.abort()
   metrics.leading(false)
-  // Without the Lease nothing may go on, not for a moment.
+  // After losing the Lease, exit immediately without waiting.
   if (code === OK) await Promise.race([watching, sleep(STOP_MS)])
   server?.close()
   log('info', 'stopped', { why: why() })
   return code
 }
 
-const alone = async (begin: () => Promise<void>): Promise<number> => {
+const runWithoutElection = async (begin: () => Promise<void>): Promise<number> => {
   await begin()
   return OK
 }
 
-/** Losing the Lease ends the process: whatever is under way may not go on beside another operator. */
+/**
+ * Runs the workers while this process holds the Lease. Returns a failure code if the Lease is lost, because
+ * running reconciles must not continue alongside a new leader.
+ */
 const whileLeading = async (
   kube: Kube,
   config: OperatorConfig,
@@ -145,7 +151,7 @@ const whileLeading = async (
   const identity = `${hostname()}_${randomBytes(4).toString('hex')}`
   const released = new AbortController()
   let working: Promise<void> | null = null
-  // The Lease is kept until the last pass has ended.
+  // Hold the Lease until the last reconcile has finished.
   stop.signal.addEventListener('abort', () => {
     Promise.race([working ?? Promise.resolve(), sleep(STOP_MS)]).then(() => released.abort())
   })
@@ -179,13 +185,13 @@ const newWorld = (api: LiveApi, repository: string): { world: World; lists: List
   return { world, lists: liveLists(clients) }
 }
 
-const passOf =
+const reconcilerOf =
   (world: World, lists: Lists, metrics: Metrics, log: Log) =>
   async (key: string): Promise<number | null> => {
     const { kind, namespace, name } = partsOf(key)
     const cluster = `${namespace}/${name}`
     const from = performance.now()
-    const told = (result: 'done' | 'failed', pass: Pass): void =>
+    const record = (result: 'done' | 'failed', pass: ReconcileResult): void =>
       metrics.pass(
         kind,
         cluster,
@@ -196,28 +202,28 @@ const passOf =
       )
     try {
       if (kind !== 'TrackerCluster') {
-        const again =
+        const requeueAfterMs =
           kind === 'TorrentPolicy'
             ? await reconcilePolicy(world, lists, namespace, name)
             : await reconcileBackup(world, namespace, name)
-        told('done', null)
-        return again
+        record('done', null)
+        return requeueAfterMs
       }
       const pass = await reconcile(world, namespace, name)
-      told('done', pass)
+      record('done', pass)
       if (pass === null) metrics.gone(cluster)
       else if (pass.plan.step.kind !== 'none')
         log('info', pass.plan.message, { cluster, step: pass.plan.step.kind, reason: pass.plan.reason })
-      else await keepSettings(world, lists, namespace, name)
+      else await syncSettings(world, lists, namespace, name)
       return pass?.plan.requeueAfterMs ?? null
     } catch (error) {
-      told('failed', null)
+      record('failed', null)
       throw error
     }
   }
 
-/** Somebody was quicker: the next pass looks again. */
-const isUsual = (error: unknown): boolean => error instanceof ApiError && error.code === CONFLICT
+/** True for a write conflict, which is routine and resolved by the next reconcile. */
+const isConflict = (error: unknown): boolean => error instanceof ApiError && error.code === CONFLICT
 
 const resync = async (
   api: LiveApi,
@@ -246,7 +252,7 @@ const listen = async (
   try {
     return await serve(config.metricsHost, config.metricsPort, {
       live: () => {
-        // Not where the API server is away: starting again would not bring it back.
+        // An unreachable API server does not fail liveness, since a restart would not help.
         const stuck = api.caches.find((c) => c.idleMs() > STUCK_MS)
         return stuck === undefined
           ? ''
@@ -262,7 +268,10 @@ const listen = async (
   }
 }
 
-/** The first signal stops after the passes under way, the second at once. */
+/**
+ * Installs signal handlers: the first signal stops after the running reconciles, the second exits
+ * immediately. Returns a getter for the stop reason.
+ */
 const onSignals = (stop: AbortController, log: Log): (() => string) => {
   let why = 'it has nothing to do any more'
   for (const signal of ['SIGTERM', 'SIGINT'] as const)

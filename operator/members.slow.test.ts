@@ -1,5 +1,5 @@
-// The client of the control API against a real replica: tokens, what its status becomes, and what its errors
-// mean.
+// Tests the control API client against a real replica: authentication, status conversion and error
+// classification.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -19,10 +19,10 @@ import type { MemberAddress } from './model/ports.ts'
 const SKEP = resolve(import.meta.dirname, '../skep.ts')
 const OLD = 'o'.repeat(40)
 const NEW = 'n'.repeat(40)
-/** The port is the same everywhere, so the address is one that nobody else takes. */
+/** The control port is fixed, so use a loopback address that no other test uses. */
 const IP = '127.83.75.69'
 
-test('a rate is taken over seconds, and begins anew where the counter does', () => {
+test('a rate is measured over at least 5 s and restarts when the counter resets', () => {
   const first = rateOf(undefined, 1000, 0)
   assert.equal(first.perSecond, 0)
   assert.equal(rateOf(first, 9000, 4999), first)
@@ -32,11 +32,11 @@ test('a rate is taken over seconds, and begins anew where the counter does', () 
   assert.deepEqual(rateOf(second, 7, 20_000), { count: 7, atMs: 20_000, perSecond: 0 })
 })
 
-test('a replica is asked and told over its control API', async (t) => {
+test('reads status and changes lists and settings through a replica control API', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-members-'))
   const keyFile = join(folder, 'key')
   writeFileSync(keyFile, `${OLD}\n`)
-  // Of a Secret that people made: no name in it is that of a replica.
+  // Like a user-supplied certificate, it does not list the replica's name.
   const { cert, key } = makeAuthority('test', 2).issue({ names: ['tracker.example'], days: 1 })
   writeFileSync(join(folder, 'tls.crt'), cert)
   writeFileSync(join(folder, 'tls.key'), key)
@@ -85,12 +85,12 @@ test('a replica is asked and told over its control API', async (t) => {
 
   const ends = new X509Certificate(cert).validToDate.getTime()
   assert.deepEqual(report.certificates, [{ purpose: 'tls', expiresMs: ends, fault: '' }])
-  // Whoever shows another certificate is no replica, and gets no token.
+  // A server with a different certificate is rejected before the token is sent.
   certificates = []
   await assert.rejects(members.status({ ...at, podUid: 'w' }), /shows another certificate/)
   certificates = [cert]
 
-  // A key that the replica does not know yet is followed by the one that it does.
+  // If the replica rejects the new key, the client falls back to the old one.
   keys = [NEW, OLD]
   assert.equal((await members.status(at)).clusterID, report.clusterID)
   keys = [NEW]
@@ -100,9 +100,9 @@ test('a replica is asked and told over its control API', async (t) => {
   await assert.rejects(members.status(at), /network key is not there/)
   keys = [OLD]
 
-  const answer = await members.remove(at, '12345')
-  assert.equal(answer.kind, 'refused')
-  assert.match(answer.sentence, /12345/)
+  const response = await members.remove(at, '12345')
+  assert.equal(response.kind, 'refused')
+  assert.match(response.sentence, /12345/)
   assert.equal(await members.status({ ...at, podUid: 'v', ip: '127.83.75.70' }).catch(() => null), null)
   assert.equal((await members.promote({ ...at, podUid: 'v', ip: '127.83.75.70' }, ['1'])).kind, 'later')
 

@@ -1,6 +1,6 @@
-// Client of the replicas' control API (Connect, HTTP/1.1, by the pod's IP): each call with a time-out, and
-// with the token of whichever network key the replica takes. Refuses: retries. What may have been done is
-// said to be unknown; the next pass looks.
+// Client for the replicas' control API (Connect over HTTP/1.1, addressed by pod IP). Every call has a timeout
+// and uses the token of whichever network key the replica accepts. Failed calls are not retried: an ambiguous
+// outcome is reported as `unknown`, and the next reconcile observes the result.
 
 import { hkdfSync } from 'node:crypto'
 import { Agent } from 'node:http'
@@ -12,14 +12,14 @@ import { controlToken } from '@skep/wire/network-key.ts'
 import { Cluster, Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { MemberReport, RaftMember } from './model/facts.ts'
 import { CONTROL_PORT, SIDECAR_PORT } from './model/names.ts'
-import type { MemberAddress, MemberAnswer, Members } from './model/ports.ts'
+import type { MemberAddress, MemberResponse, Members } from './model/ports.ts'
 
-/** A question about a replica's state, milliseconds: a pass waits for the slowest. */
-const STATUS_MS = 1500
-/** A change of members is answered when it is committed and applied. */
-const CHANGE_MS = 10_000
-/** Clients kept, by pod; the oldest goes. */
-const MOST_CLIENTS = 1000
+/** Timeout for status requests. It is short because a reconcile waits for the slowest replica. */
+const STATUS_TIMEOUT_MS = 1500
+/** Timeout for membership changes, which return once they are committed and applied. */
+const CHANGE_TIMEOUT_MS = 10_000
+/** Maximum number of cached per-pod clients. The oldest is evicted first. */
+const MAX_CLIENTS = 1000
 
 const AGENT = { keepAlive: true, maxSockets: 8, timeout: 60_000 } as const
 
@@ -27,7 +27,7 @@ export type ControlClient = Client<typeof Cluster>
 
 export type ControlClients = (at: MemberAddress) => ControlClient
 
-/** What a cluster's Secrets hold, the one in use first: network keys, and certificates as PEM texts. */
+/** A cluster's network keys and PEM certificates, each with the active one first. */
 export type Secrets = { readonly keys: readonly string[]; readonly certificates: readonly string[] }
 
 export const controlClients = (secretsOf: (at: MemberAddress) => Secrets): ControlClients => {
@@ -35,8 +35,8 @@ export const controlClients = (secretsOf: (at: MemberAddress) => Secrets): Contr
   const plain = new Agent(AGENT)
   return (at) => {
     const id = `${at.podUid}@${at.ip}`
-    const there = clients.get(id)
-    if (there !== undefined) return there
+    const cached = clients.get(id)
+    if (cached !== undefined) return cached
     const host = isIPv6(at.ip) ? `[${at.ip}]` : at.ip
     const agent = at.tls ? pinnedAgent(() => secretsOf(at).certificates, AGENT) : plain
     const transport = createConnectTransport({
@@ -47,12 +47,15 @@ export const controlClients = (secretsOf: (at: MemberAddress) => Secrets): Contr
     })
     const client = createClient(Cluster, transport)
     clients.set(id, client)
-    if (clients.size > MOST_CLIENTS) clients.delete(clients.keys().next().value!)
+    if (clients.size > MAX_CLIENTS) clients.delete(clients.keys().next().value!)
     return client
   }
 }
 
-/** While keys are being replaced, a replica may not know the new one yet, or not the old one any more. */
+/**
+ * Adds the bearer token, trying each key in turn. During a rotation a replica may accept only the old key or
+ * only the new one.
+ */
 const withToken = (tokens: () => readonly string[]): Interceptor => {
   let inUse = 0
   return (next) => async (request) => {
@@ -75,26 +78,26 @@ export const liveMembers = (clients: ControlClients): Members => {
   const change = async (
     at: MemberAddress,
     call: (client: ControlClient) => Promise<{ readonly message: string }>,
-  ): Promise<MemberAnswer> => {
+  ): Promise<MemberResponse> => {
     try {
       const { message } = await call(clients(at))
       return { kind: 'done', sentence: message }
     } catch (error) {
-      return answerOf(error)
+      return classifyError(error)
     }
   }
-  const timeoutMs = CHANGE_MS
+  const timeoutMs = CHANGE_TIMEOUT_MS
   const rates = new Map<string, Rate>()
   return {
     async status(at) {
-      const report = reportOf(await clients(at).status({}, { timeoutMs: STATUS_MS }))
+      const report = reportOf(await clients(at).status({}, { timeoutMs: STATUS_TIMEOUT_MS }))
       const rate = rateOf(rates.get(at.podUid), report.announces, performance.now())
       rates.delete(at.podUid)
       rates.set(at.podUid, rate)
-      if (rates.size > MOST_CLIENTS) rates.delete(rates.keys().next().value!)
+      if (rates.size > MAX_CLIENTS) rates.delete(rates.keys().next().value!)
       return { ...report, announcesPerSecond: rate.perSecond }
     },
-    sidecar: sidecarFault,
+    sidecar: sidecarError,
     promote: (at, members) => change(at, (c) => c.promoteMembers({ members: [...members] }, { timeoutMs })),
     demote: (at, members) => change(at, (c) => c.demoteMembers({ members: [...members] }, { timeoutMs })),
     remove: (at, member) => change(at, (c) => c.removeMember({ member }, { timeoutMs })),
@@ -103,27 +106,27 @@ export const liveMembers = (clients: ControlClients): Members => {
   }
 }
 
-/** Longest sentence taken of a sidecar or a replica, characters: it goes into status. */
-const SENTENCE = 300
+/** Maximum length of a message from a sidecar or replica that is copied into status. */
+const MAX_MESSAGE_LENGTH = 300
 
-const sidecarFault = async ({ ip }: MemberAddress): Promise<string> => {
+const sidecarError = async ({ ip }: MemberAddress): Promise<string> => {
   const url = `http://${isIPv6(ip) ? `[${ip}]` : ip}:${SIDECAR_PORT}/readyz`
   try {
-    const answer = await fetch(url, { signal: AbortSignal.timeout(STATUS_MS) })
-    const words = (await answer.text()).trim().slice(0, SENTENCE)
-    return answer.ok ? '' : words || `it answers ${answer.status}`
+    const response = await fetch(url, { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) })
+    const body = (await response.text()).trim().slice(0, MAX_MESSAGE_LENGTH)
+    return response.ok ? '' : body || `it answers ${response.status}`
   } catch {
     return `nobody answers at port ${SIDECAR_PORT}`
   }
 }
 
-/** Announces a second, from a counter that is looked at now and then. */
+/** Announces per second, derived from periodic samples of a counter. */
 export type Rate = { readonly count: number; readonly atMs: number; readonly perSecond: number }
 
-/** The shortest time that a rate is taken over, milliseconds. */
+/** Minimum time window for a rate. */
 const RATE_MS = 5000
 
-/** A counter that went back belongs to a replica that was started again. */
+/** Updates the rate with a new sample. A counter that decreased means that the replica restarted. */
 export const rateOf = (before: Rate | undefined, count: number, nowMs: number): Rate => {
   if (before === undefined || count < before.count) return { count, atMs: nowMs, perSecond: 0 }
   const ms = nowMs - before.atMs
@@ -131,7 +134,7 @@ export const rateOf = (before: Rate | undefined, count: number, nowMs: number): 
   return { count, atMs: nowMs, perSecond: ((count - before.count) * 1000) / ms }
 }
 
-const answerOf = (error: unknown): MemberAnswer => {
+const classifyError = (error: unknown): MemberResponse => {
   const { code, rawMessage: sentence } = ConnectError.from(error)
   switch (code) {
     case Code.FailedPrecondition:
@@ -143,19 +146,20 @@ const answerOf = (error: unknown): MemberAnswer => {
     case Code.Unavailable:
     case Code.Aborted:
     case Code.ResourceExhausted:
-      // Of a replica it means that nothing has happened; without a connection nothing was sent.
+      // A replica returns these codes only if nothing changed, and a failed connection means that nothing was
+      // sent.
       return { kind: 'later', sentence }
     default:
       return { kind: 'unknown', sentence }
   }
 }
 
-/** Counters that fit a float for longer than any cluster lives. */
+/** Converts a counter to a number. The counters never reach 2^53 in practice. */
 const number = (n: bigint | undefined): number => Number(n ?? 0n)
 
 export const reportOf = (s: StatusResponse): MemberReport => {
   const { raft, table, load, disk } = s
-  const underWay = new Set((raft?.transfers ?? []).filter((t) => t.outgoing).map((t) => t.memberId))
+  const receivingSnapshot = new Set((raft?.transfers ?? []).filter((t) => t.outgoing).map((t) => t.memberId))
   return {
     name: s.name,
     version: s.version,
@@ -179,23 +183,24 @@ export const reportOf = (s: StatusResponse): MemberReport => {
         id: String(m.id),
         name: m.name,
         voter: m.voter,
-        // Whoever is still being sent the whole state lacks more than its lag says, and may not vote yet.
-        lag: m.lag === undefined || underWay.has(m.id) ? null : Number(m.lag),
+        // A member that is still receiving a snapshot is further behind than its lag shows, and must not be
+        // promoted yet.
+        lag: m.lag === undefined || receivingSnapshot.has(m.id) ? null : Number(m.lag),
         heardMsAgo: m.self ? 0 : (m.heardMsAgo ?? null),
         replaces: String(m.replaces),
         diskFails: m.diskFails,
         draining: m.draining,
       }),
     ),
-    // Of two reports; liveMembers says it.
+    // Needs two samples, so `liveMembers` fills it in.
     announcesPerSecond: 0,
     announces: number(load?.announces),
     announcesPrivate: number(load?.announcesPrivate),
     torrents: number(table?.torrents),
     peers: number(table?.peers),
-    tableShare: shareOf(table),
+    tableShare: utilizationOf(table),
     diskFull: disk?.full ?? false,
-    xdpFault: xdpFaultOf(s.warnings),
+    xdpFault: xdpErrorOf(s.warnings),
     certificates: s.certificates.map(({ use, expiresAt, fault }) => ({
       purpose: use === 'replica' ? 'replica-tls' : 'tls',
       expiresMs: Number(expiresAt) * 1000,
@@ -204,17 +209,22 @@ export const reportOf = (s: StatusResponse): MemberReport => {
   }
 }
 
-/** A replica that was asked for AF_XDP warns either way: of the firewall, or that it is not in force. */
-export const xdpFaultOf = (warnings: readonly string[]): string | null => {
+/**
+ * Extracts the AF_XDP state from a replica's warnings: the reason it is inactive, '' if it is active, or null
+ * if it was not requested. With AF_XDP a replica always warns, either about the firewall or that it is
+ * inactive.
+ */
+export const xdpErrorOf = (warnings: readonly string[]): string | null => {
   const warning = warnings.find((one) => one.includes('--udp-engine xdp'))
   if (warning === undefined) return null
-  return /is not in force[^:]*: (.+)/.exec(warning)?.[1]?.slice(0, SENTENCE) ?? ''
+  return /is not in force[^:]*: (.+)/.exec(warning)?.[1]?.slice(0, MAX_MESSAGE_LENGTH) ?? ''
 }
 
-/** Whichever room is fullest. */
-const shareOf = (table: StatusResponse['table']): number => {
+/** Returns the higher of the torrent and peer table utilizations, from 0 to 1. */
+const utilizationOf = (table: StatusResponse['table']): number => {
   if (table === undefined) return 0
-  const share = (used: bigint, room: bigint): number => (room === 0n ? 0 : Number(used) / Number(room))
+  const share = (used: bigint, capacity: bigint): number =>
+    capacity === 0n ? 0 : Number(used) / Number(capacity)
   return Math.max(
     share(table.torrents, table.torrentsCapacity),
     share(table.peers, table.peersIpv4Capacity + table.peersIpv6Capacity),

@@ -1,5 +1,5 @@
-// What the operator counts, as text for Prometheus. The one door to prom-client here.
-// Refuses: a series for each pod or step's sentence: only names of clusters and kinds of steps.
+// The operator's Prometheus metrics, and its only use of prom-client. To bound cardinality, labels never hold
+// pod names or messages.
 
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client'
 import type { Cache } from './kube/watch.ts'
@@ -18,7 +18,10 @@ const CONDITIONS: readonly ConditionType[] = [
 ]
 
 export type Metrics = {
-  /** A pass that ended; `plan` null: the resource is gone, or the pass failed. */
+  /**
+   * Records a finished reconcile. `plan` is null if it failed, the resource is gone, or the resource is not a
+   * TrackerCluster.
+   */
   pass(
     kind: string,
     cluster: string,
@@ -33,12 +36,12 @@ export type Metrics = {
   readonly contentType: string
 }
 
-/** `caches` and `queued` are asked when somebody reads the metrics. */
+/** Creates the metrics. `caches` and `queued` are called on each scrape. */
 export const newMetrics = (caches: () => readonly Cache[], queued: () => number): Metrics => {
   const registers = [new Registry()]
   const [registry] = registers as [Registry]
   collectDefaultMetrics({ register: registry })
-  const passes = new Histogram({
+  const reconcileDuration = new Histogram({
     name: 'skep_operator_reconcile_seconds',
     help: 'Time of a pass over a resource.',
     labelNames: ['kind', 'result'],
@@ -51,7 +54,7 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
     labelNames: ['cluster', 'step', 'result'],
     registers,
   })
-  const hot = new Counter({
+  const repeatedSteps = new Counter({
     name: 'skep_operator_repeated_steps_total',
     help: 'Steps chosen again without any change that could be seen.',
     labelNames: ['cluster'],
@@ -84,12 +87,12 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
   return {
     contentType: registry.contentType,
     pass(kind, cluster, seconds, result, plan, wroteStatus) {
-      passes.observe({ kind, result }, seconds)
+      reconcileDuration.observe({ kind, result }, seconds)
       if (wroteStatus) writes.inc({ cluster })
       if (plan === null) return
       if (plan.step.kind !== 'none') steps.inc({ cluster, step: plan.step.kind, result })
-      if (plan.step.kind !== 'none' && (plan.status.lastStep?.count ?? 0) > 1) hot.inc({ cluster })
-      tellConditions(condition, cluster, plan.conditions)
+      if (plan.step.kind !== 'none' && (plan.status.lastStep?.count ?? 0) > 1) repeatedSteps.inc({ cluster })
+      setConditionGauges(condition, cluster, plan.conditions)
       const { wishedReplicas, replicas, readyReplicas, voters } = plan.status
       const counts = { wished: wishedReplicas, there: replicas, ready: readyReplicas, voters }
       for (const [what, n] of Object.entries(counts)) size.set({ cluster, what }, n ?? 0)
@@ -103,8 +106,11 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
   }
 }
 
-/** One that is said no more, such as of multicast that is turned off, has no value either. */
-const tellConditions = (
+/**
+ * Sets the condition gauges. Removes the series of absent conditions, such as MulticastReady when multicast
+ * is off.
+ */
+const setConditionGauges = (
   gauge: Gauge<'cluster' | 'type'>,
   cluster: string,
   conditions: readonly Condition[],

@@ -1,13 +1,13 @@
-// Which nodes could take a replica, and what else multicast hangs on, as the API server shows it.
+// Tests observation of the multicast prerequisites: eligible nodes, Pod Security and group conflicts.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SIDECAR } from './desired/sidecar.ts'
-import type { MulticastSeen, StatefulSetSeen } from './model/facts.ts'
+import type { ObservedMulticast, ObservedStatefulSet } from './model/facts.ts'
 import type { KubeObject } from './model/ports.ts'
 import type { TrackerCluster, TrackerClusterSpec } from './model/types.ts'
-import { multicastSeen } from './observe-multicast.ts'
-import { podSeen } from './observe-objects.ts'
+import { observeMulticast } from './observe-multicast.ts'
+import { observePod } from './observe-objects.ts'
 import { type TestWorld, testWorld } from './world.case.ts'
 
 const node = (name: string, spec: object = {}, labels: Record<string, string> = {}): KubeObject => ({
@@ -36,9 +36,9 @@ const SET = { uid: 's', replicas: 3, size: 3, revision: 'r', deleting: false } a
 const seenBy = async (
   w: TestWorld,
   spec: TrackerClusterSpec,
-  set: StatefulSetSeen | null = null,
+  set: ObservedStatefulSet | null = null,
   own: readonly KubeObject[] = [],
-): Promise<MulticastSeen | null> => {
+): Promise<ObservedMulticast | null> => {
   const resource: TrackerCluster = {
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerCluster',
@@ -53,12 +53,12 @@ const seenBy = async (
     spec,
   }
   const at = { pod: '', podUid: '', ip: '10.0.0.1', namespace: 'ns', cluster: 'demo', tls: false }
-  const pods = own.map((object) => ({ seen: podSeen('demo', object)!, object, at }))
-  return multicastSeen(w, resource, set, pods)
+  const pods = own.map((object) => ({ seen: observePod('demo', object)!, object, at }))
+  return observeMulticast(w, resource, set, pods)
 }
 const ON = { multicast: { enabled: true } } as const
 
-test('nodes count by cordon, taints, selector and the ports that others hold', async () => {
+test('node eligibility considers cordons, taints, the node selector and ports used by other clusters', async () => {
   const w = testWorld()
   w.server.create(replica('other-0', 'other', 'held', []))
   w.wide.Node = [
@@ -80,16 +80,16 @@ test('nodes count by cordon, taints, selector and the ports that others hold', a
   assert.equal((await seenBy(w, { ...ON, pod: { nodeSelector: { disk: 'ssd' } } }, null, own))?.nodes, 1)
 })
 
-test('nobody is asked where nothing hangs on it, and what may not be read is not known', async () => {
+test('nodes are read only when needed, and are unknown if access is forbidden', async () => {
   const w = testWorld()
-  const asked: string[] = []
+  const requestedKinds: string[] = []
   const { look } = w.api
   const counting = {
     ...w,
     api: {
       ...w.api,
       look(...of: Parameters<typeof look>) {
-        asked.push(of[0])
+        requestedKinds.push(of[0])
         return look(...of)
       },
     },
@@ -107,7 +107,7 @@ test('nobody is asked where nothing hangs on it, and what may not be read is not
     )?.nodes,
     null,
   )
-  assert.deepEqual(asked, [])
+  assert.deepEqual(requestedKinds, [])
   const unknown = await seenBy(counting, ON, {
     ...SET,
     multicast: false,
@@ -116,15 +116,15 @@ test('nobody is asked where nothing hangs on it, and what may not be read is not
     replicaSecret: '',
   })
   assert.deepEqual([unknown?.nodes, unknown?.podSecurity], [null, ''])
-  assert.deepEqual(asked, ['Node', 'Namespace'])
+  assert.deepEqual(requestedKinds, ['Node', 'Namespace'])
 })
 
-test('the namespace says whether it enforces Pod Security, an older cluster whether it has the group', async () => {
+test('reports the Pod Security level of the namespace and an older cluster with the same group', async () => {
   const w = testWorld()
   const labels = { 'pod-security.kubernetes.io/enforce': 'baseline' }
   w.wide.Namespace = [{ apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'ns', labels } }]
-  const other = (name: string, made: string, group?: string): void => {
-    w.now = Date.parse(made)
+  const other = (name: string, createdAt: string, group?: string): void => {
+    w.now = Date.parse(createdAt)
     w.server.create({
       apiVersion: 'skep.dev/v1alpha1',
       kind: 'TrackerCluster',

@@ -1,23 +1,23 @@
-// Kubernetes objects as plain facts, one function a kind. The shapes are those of the API; whatever is absent
-// has a value here. Refuses: I/O.
+// Pure functions that convert Kubernetes objects to the observed state in model/facts.ts, with defaults for
+// absent fields.
 
 import { modesOf } from './desired/certificates.ts'
 import { SIDECAR } from './desired/sidecar.ts'
 import type {
-  ClaimSeen,
   JobPurpose,
-  JobSeen,
-  OwnServiceSeen,
-  PodSeen,
-  ServiceSeen,
-  StatefulSetSeen,
+  ObservedClaim,
+  ObservedJob,
+  ObservedPod,
+  ObservedReplicaService,
+  ObservedService,
+  ObservedStatefulSet,
 } from './model/facts.ts'
 import { ORDINAL_LABEL, POD_LABEL, PURPOSE_LABEL, SIZE_ANNOTATION } from './model/labels.ts'
 import { ordinalOf } from './model/names.ts'
 import type { KubeObject } from './model/ports.ts'
 import { bytesOf, epochMs } from './model/units.ts'
 
-type ConditionSeen = {
+type KubeCondition = {
   readonly type: string
   readonly status: string
   readonly reason?: string
@@ -25,7 +25,7 @@ type ConditionSeen = {
   readonly lastTransitionTime?: string
 }
 
-export const statefulSetSeen = (object: KubeObject): StatefulSetSeen => {
+export const observeStatefulSet = (object: KubeObject): ObservedStatefulSet => {
   const spec = object.spec as {
     replicas?: number
     template?: {
@@ -51,27 +51,27 @@ export const statefulSetSeen = (object: KubeObject): StatefulSetSeen => {
   }
 }
 
-type Ended = { readonly exitCode: number }
+type Terminated = { readonly exitCode: number }
 type ContainerStatus = {
   readonly name: string
   readonly state?: {
     readonly waiting?: { readonly reason?: string; readonly message?: string }
-    readonly terminated?: Ended
+    readonly terminated?: Terminated
   }
-  readonly lastState?: { readonly terminated?: Ended }
+  readonly lastState?: { readonly terminated?: Terminated }
 }
 type PodStatus = {
-  readonly phase?: PodSeen['phase']
+  readonly phase?: ObservedPod['phase']
   readonly hostIP?: string
-  readonly conditions?: readonly ConditionSeen[]
+  readonly conditions?: readonly KubeCondition[]
   readonly containerStatuses?: readonly ContainerStatus[]
 }
 
-/** Waiting that ends by itself and says nothing. */
-const USUAL_WAITING = ['ContainerCreating', 'PodInitializing']
+/** Waiting reasons that are a normal part of startup. */
+const STARTUP_REASONS = ['ContainerCreating', 'PodInitializing']
 
-/** null: no pod of this cluster's StatefulSet. */
-export const podSeen = (cluster: string, object: KubeObject): PodSeen | null => {
+/** Returns null if the pod does not belong to the cluster's StatefulSet. */
+export const observePod = (cluster: string, object: KubeObject): ObservedPod | null => {
   const ordinal = ordinalOf(cluster, object.metadata.name)
   if (ordinal === null) return null
   const status = (object.status ?? {}) as PodStatus
@@ -93,7 +93,7 @@ export const podSeen = (cluster: string, object: KubeObject): PodSeen | null => 
   }
 }
 
-const waitingOf = (status: PodStatus): Pick<PodSeen, 'waiting' | 'waitingMessage' | 'exitCode'> => {
+const waitingOf = (status: PodStatus): Pick<ObservedPod, 'waiting' | 'waitingMessage' | 'exitCode'> => {
   const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
   const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
   const ended = tracker?.state?.terminated ?? tracker?.lastState?.terminated
@@ -101,12 +101,12 @@ const waitingOf = (status: PodStatus): Pick<PodSeen, 'waiting' | 'waitingMessage
   if (scheduled?.status === 'False')
     return { waiting: scheduled.reason ?? 'Unschedulable', waitingMessage: scheduled.message ?? '', exitCode }
   const { reason = '', message = '' } = tracker?.state?.waiting ?? {}
-  if (reason === '' || USUAL_WAITING.includes(reason)) return { waiting: '', exitCode }
+  if (reason === '' || STARTUP_REASONS.includes(reason)) return { waiting: '', exitCode }
   return { waiting: reason, waitingMessage: message, exitCode }
 }
 
-/** null: not a volume of a replica. */
-export const claimSeen = (cluster: string, object: KubeObject): ClaimSeen | null => {
+/** Returns null if the claim is not a replica's data volume. */
+export const observeClaim = (cluster: string, object: KubeObject): ObservedClaim | null => {
   const ordinal = ordinalOf(`data-${cluster}`, object.metadata.name)
   if (ordinal === null) return null
   const spec = object.spec as { resources?: { requests?: { storage?: string } } } | undefined
@@ -114,14 +114,14 @@ export const claimSeen = (cluster: string, object: KubeObject): ClaimSeen | null
     name: object.metadata.name,
     ordinal,
     uid: object.metadata.uid ?? '',
-    phase: ((object.status as { phase?: ClaimSeen['phase'] } | undefined)?.phase ??
-      'Pending') as ClaimSeen['phase'],
+    phase: ((object.status as { phase?: ObservedClaim['phase'] } | undefined)?.phase ??
+      'Pending') as ObservedClaim['phase'],
     deleting: object.metadata.deletionTimestamp !== undefined,
     bytes: bytesOf(spec?.resources?.requests?.storage ?? '') ?? 0,
   }
 }
 
-export const serviceSeen = (object: KubeObject, protocol: 'udp' | 'http'): ServiceSeen => {
+export const observeService = (object: KubeObject, protocol: 'udp' | 'http'): ObservedService => {
   const spec = (object.spec ?? {}) as {
     type?: string
     externalTrafficPolicy?: string
@@ -140,8 +140,8 @@ export const serviceSeen = (object: KubeObject, protocol: 'udp' | 'http'): Servi
   }
 }
 
-/** null: not of a replica, or on its way out. */
-export const ownServiceSeen = (cluster: string, object: KubeObject): OwnServiceSeen | null => {
+/** Returns null if the Service is not a per-replica Service or is being deleted. */
+export const observeReplicaService = (cluster: string, object: KubeObject): ObservedReplicaService | null => {
   const ordinal = Number(object.metadata.labels?.[ORDINAL_LABEL] ?? Number.NaN)
   if (!Number.isSafeInteger(ordinal) || object.metadata.deletionTimestamp !== undefined) return null
   const { selector = {} } = (object.spec ?? {}) as { selector?: Readonly<Record<string, string>> }
@@ -155,14 +155,14 @@ export const ownServiceSeen = (cluster: string, object: KubeObject): OwnServiceS
 
 const PURPOSES: readonly string[] = ['restore', 'recover', 'purge'] satisfies JobPurpose[]
 
-/** null: a Job of another sort. */
-export const jobSeen = (object: KubeObject): JobSeen | null => {
+/** Returns null if the Job is not a restore, recover or purge Job. */
+export const observeJob = (object: KubeObject): ObservedJob | null => {
   const purpose = object.metadata.labels?.[PURPOSE_LABEL] ?? ''
   const ordinal = Number(object.metadata.labels?.[ORDINAL_LABEL])
   if (!PURPOSES.includes(purpose) || !Number.isSafeInteger(ordinal)) return null
   const conditions =
-    (object.status as { conditions?: readonly ConditionSeen[] } | undefined)?.conditions ?? []
-  const holds = (type: string): ConditionSeen | undefined =>
+    (object.status as { conditions?: readonly KubeCondition[] } | undefined)?.conditions ?? []
+  const holds = (type: string): KubeCondition | undefined =>
     conditions.find((c) => c.type === type && c.status === 'True')
   const failed = holds('Failed')
   return {
@@ -176,7 +176,7 @@ export const jobSeen = (object: KubeObject): JobSeen | null => {
 
 type Slice = { readonly endpoints?: readonly { readonly conditions?: { readonly ready?: boolean } }[] }
 
-/** Endpoints are beside spec and status, at the top of a slice. */
+/** Counts the ready endpoints. An EndpointSlice has them at the top level, not in spec or status. */
 export const readyEndpoints = (slices: readonly KubeObject[]): number =>
   slices
     .flatMap((slice) => (slice as unknown as Slice).endpoints ?? [])

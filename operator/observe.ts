@@ -1,87 +1,91 @@
-// All reading: caches, the network key, and what each replica says of itself, made into plain data
-// (model/facts.ts). Refuses: opinions, and to fail because a replica does not answer; its last answer counts
-// with its age.
+// Collects a cluster's observed state (model/facts.ts) from the caches, its Secrets and each replica's status
+// API. If a replica does not respond, its last report is used together with its age.
 
 import { hkdfSync } from 'node:crypto'
 import { networkKeyName } from '@skep/wire/network-key.ts'
-import { entriesOf, keptCertificate, wantedCertificates } from './desired/certificates.ts'
+import { entriesOf, requiredCertificates, storedCertificate } from './desired/certificates.ts'
 import { readConfig } from './desired/config.ts'
 import { difference } from './desired/drift.ts'
-import { desiredObjects, type Make, type There } from './desired/objects.ts'
+import { desiredObjects, type ExistingState, type Generators } from './desired/objects.ts'
 import { keysOf } from './desired/secret.ts'
 import { volumeTemplateOf } from './desired/statefulset.ts'
 import type {
-  CertificateSeen,
   Drift,
-  KeySeen,
-  MemberSeen,
   ObjectKind,
   Observed,
-  PodSeen,
+  ObservedCertificate,
+  ObservedKey,
+  ObservedMember,
+  ObservedPod,
 } from './model/facts.ts'
 import { CLUSTER_LABEL, identity } from './model/labels.ts'
 import { configName, keyName, udpName } from './model/names.ts'
 import type { Api, KubeObject, MemberAddress } from './model/ports.ts'
-import { settle, withRepository } from './model/settle.ts'
-import type { Decided } from './model/steps.ts'
+import { withDefaults, withRepository } from './model/settle.ts'
+import type { Decisions } from './model/steps.ts'
 import type { TrackerCluster } from './model/types.ts'
-import { multicastSeen } from './observe-multicast.ts'
+import { observeMulticast } from './observe-multicast.ts'
 import {
-  claimSeen,
-  jobSeen,
-  ownServiceSeen,
-  podSeen,
+  observeClaim,
+  observeJob,
+  observePod,
+  observeReplicaService,
+  observeService,
+  observeStatefulSet,
   readyEndpoints,
-  serviceSeen,
-  statefulSetSeen,
 } from './observe-objects.ts'
 import { decide } from './plan/decided.ts'
-import { type Memory, memoryOf, type World } from './world.ts'
+import { type ClusterMemory, memoryOf, type World } from './world.ts'
 
 const SERVICE_OF_SLICE = 'kubernetes.io/service-name'
 
-export const observe = async (world: World, wished: TrackerCluster): Promise<Observed> => {
+export const observe = async (world: World, cluster: TrackerCluster): Promise<Observed> => {
   const { api, version, repository } = world
-  const resource = withRepository(wished, repository)
+  const resource = withRepository(cluster, repository)
   const { name, namespace } = resource.metadata
   const memory = memoryOf(world, resource)
   const replicas = identity(name, 'replica')
   const set = ownObject(api, resource, 'StatefulSet', name)
   const config = ownObject(api, resource, 'ConfigMap', configName(name))
-  const pods = api.list('Pod', namespace, replicas).filter((p) => isOf(p, set?.metadata.uid ?? null))
+  const pods = api
+    .list('Pod', namespace, replicas)
+    .filter((p) => isControlledBy(p, set?.metadata.uid ?? null))
   const key = await readKey(api, resource, memory)
   const certificates = await readCertificates(api, resource, memory)
-  const podsSeen = pods.flatMap((p) => podSeen(name, p) ?? [])
-  const setSeen = set === null ? null : statefulSetSeen(set)
-  const placed = podsSeen.map((seen) => {
+  const observedPods = pods.flatMap((p) => observePod(name, p) ?? [])
+  const observedSet = set === null ? null : observeStatefulSet(set)
+  const placed = observedPods.map((seen) => {
     const object = pods.find((p) => p.metadata.uid === seen.uid)!
     return { seen, object, at: addressOf(resource, object) }
   })
   const read = {
     resource,
-    // Looked at before anybody is asked: the caches may catch up meanwhile, but what was read above does not.
+    // Check staleness before querying the replicas. The caches may catch up in the meantime, but the objects
+    // read above would still be stale.
     stale: staleness(world, memory),
     failure: memory.failure,
     config: config === null ? null : readConfig(config),
     key,
     certificates,
-    statefulSet: setSeen,
-    pods: podsSeen,
-    claims: api.list('PersistentVolumeClaim', namespace, replicas).flatMap((c) => claimSeen(name, c) ?? []),
+    statefulSet: observedSet,
+    pods: observedPods,
+    claims: api
+      .list('PersistentVolumeClaim', namespace, replicas)
+      .flatMap((c) => observeClaim(name, c) ?? []),
     services: (['udp', 'http'] as const).flatMap((part) =>
-      api.list('Service', namespace, identity(name, part)).map((s) => serviceSeen(s, part)),
+      api.list('Service', namespace, identity(name, part)).map((s) => observeService(s, part)),
     ),
     ownServices: (['own-udp', 'own-http'] as const).flatMap((part) =>
       api
         .list('Service', namespace, identity(name, part))
-        .filter((s) => isOf(s, resource.metadata.uid))
-        .flatMap((s) => ownServiceSeen(name, s) ?? []),
+        .filter((s) => isControlledBy(s, resource.metadata.uid))
+        .flatMap((s) => observeReplicaService(name, s) ?? []),
     ),
-    jobs: api.list('Job', namespace, identity(name, 'job')).flatMap((j) => jobSeen(j) ?? []),
+    jobs: api.list('Job', namespace, identity(name, 'job')).flatMap((j) => observeJob(j) ?? []),
   }
   const [members, multicast] = await Promise.all([
-    askAll(world, resource, pods, podsSeen, memory),
-    multicastSeen(world, resource, setSeen, placed),
+    queryMembers(world, resource, pods, observedPods, memory),
+    observeMulticast(world, resource, observedSet, placed),
   ])
   const seen: Omit<Observed, 'drift'> = {
     ...read,
@@ -95,15 +99,15 @@ export const observe = async (world: World, wished: TrackerCluster): Promise<Obs
   return { ...seen, drift: drift(world, resource, decide(seen)) }
 }
 
-const staleness = (world: World, memory: Memory): string | null => {
+const staleness = (world: World, memory: ClusterMemory): string | null => {
   const silent = world.api.silent()
   if (silent !== null) return `${silent}: its watch is silent`
   return memory.written.behind(world.api, world.nowMs())
 }
 
 /**
- * Of the cache. One that is on its way out, or of an earlier resource of the same name, counts as absent
- * until it is gone.
+ * Returns an owned object from the cache. An object that is terminating, or that belongs to an earlier
+ * resource of the same name, is treated as absent.
  */
 const ownObject = (
   api: Api,
@@ -113,65 +117,77 @@ const ownObject = (
 ): KubeObject | null => {
   const object = api.cached(kind, metadata.namespace, name)
   if (object === null || object.metadata.deletionTimestamp !== undefined) return null
-  return isOf(object, metadata.uid) ? object : null
+  return isControlledBy(object, metadata.uid) ? object : null
 }
 
-/** Secrets are read by name: nobody may list them. What was read is in the cache from then on. */
+/** Reads an owned Secret by name, which also caches it. The operator has no permission to list Secrets. */
 const ownSecret = async (api: Api, resource: TrackerCluster, name: string): Promise<KubeObject | null> => {
   await api.get('Secret', resource.metadata.namespace, name)
   return ownObject(api, resource, 'Secret', name)
 }
 
-/** What nobody controls is ours, too: it has our name and label, and is adopted. */
-const isOf = (object: KubeObject, uid: string | null): boolean => {
+/**
+ * True if the object's controller has this UID. An object without a controller also counts, and is adopted.
+ */
+const isControlledBy = (object: KubeObject, uid: string | null): boolean => {
   const owner = object.metadata.ownerReferences?.find((o) => o.controller === true)
   return owner === undefined || owner.uid === uid
 }
 
-/** What is there and no wish can change, for desired/. */
-export const thereIs = (api: Api, resource: TrackerCluster): There => {
+/** Returns the existing state that desired/ must carry over. */
+export const existingState = (api: Api, resource: TrackerCluster): ExistingState => {
   const { name } = resource.metadata
   const set = ownObject(api, resource, 'StatefulSet', name)
   const secret = ownObject(api, resource, 'Secret', keyName(name))
   return {
     volumeTemplate: set === null ? null : volumeTemplateOf(set),
-    keys: secret === null ? null : keysOf(secret, settle(resource.spec, '').networkKey.key),
+    keys: secret === null ? null : keysOf(secret, withDefaults(resource.spec, '').networkKey.key),
     certificates: new Map(
-      wantedCertificates(name, settle(resource.spec, '')).flatMap(({ made, secretName }) => {
-        const there = made ? ownObject(api, resource, 'Secret', secretName) : null
-        const kept = there === null ? null : keptCertificate(there)
+      requiredCertificates(name, withDefaults(resource.spec, '')).flatMap(({ made, secretName }) => {
+        const existing = made ? ownObject(api, resource, 'Secret', secretName) : null
+        const kept = existing === null ? null : storedCertificate(existing)
         return kept === null ? [] : [[secretName, kept] as const]
       }),
     ),
   }
 }
 
-/** Enough to see that something is to be made. */
-const MAKES_NOTHING: Pick<Make, 'key' | 'certificate'> = {
+/** Placeholder generators. They suffice for detecting that a Secret needs to be generated. */
+const PLACEHOLDER_GENERATORS: Pick<Generators, 'key' | 'certificate'> = {
   key: () => '',
   certificate: () => ({ ca: '', caKey: '', cert: '', key: '', renewMs: 0 }),
 }
 
-const drift = ({ api, version, nowMs }: World, resource: TrackerCluster, decided: Decided): Drift[] => {
-  const wanted = desiredObjects(resource, settle(resource.spec, version), decided, thereIs(api, resource), {
-    ...MAKES_NOTHING,
-    nowMs,
-  })
-  return wanted.flatMap((object): Drift[] => {
+const drift = ({ api, version, nowMs }: World, resource: TrackerCluster, decided: Decisions): Drift[] => {
+  const desired = desiredObjects(
+    resource,
+    withDefaults(resource.spec, version),
+    decided,
+    existingState(api, resource),
+    {
+      ...PLACEHOLDER_GENERATORS,
+      nowMs,
+    },
+  )
+  return desired.flatMap((object): Drift[] => {
     const kind = object.kind as ObjectKind
     const { name } = object.metadata
-    const there = ownObject(api, resource, kind, name)
-    if (there === null) return [{ kind, name, absent: true }]
-    // A network key is only ever changed by its rotation.
-    return name === keyName(resource.metadata.name) || difference(object, there) === null
+    const existing = ownObject(api, resource, kind, name)
+    if (existing === null) return [{ kind, name, absent: true }]
+    // Only key rotation may change the network key Secret.
+    return name === keyName(resource.metadata.name) || difference(object, existing) === null
       ? []
       : [{ kind, name, absent: false }]
   })
 }
 
-const readKey = async (api: Api, resource: TrackerCluster, memory: Memory): Promise<KeySeen | null> => {
+const readKey = async (
+  api: Api,
+  resource: TrackerCluster,
+  memory: ClusterMemory,
+): Promise<ObservedKey | null> => {
   const { name, namespace } = resource.metadata
-  const { secretName, key } = settle(resource.spec, '').networkKey
+  const { secretName, key } = withDefaults(resource.spec, '').networkKey
   const made = secretName === undefined
   const secret = made
     ? await ownSecret(api, resource, keyName(name))
@@ -191,16 +207,16 @@ const readKey = async (api: Api, resource: TrackerCluster, memory: Memory): Prom
 const readCertificates = async (
   api: Api,
   resource: TrackerCluster,
-  memory: Memory,
-): Promise<CertificateSeen[]> => {
+  memory: ClusterMemory,
+): Promise<ObservedCertificate[]> => {
   const { name, namespace } = resource.metadata
-  const wanted = wantedCertificates(name, settle(resource.spec, ''))
+  const desired = requiredCertificates(name, withDefaults(resource.spec, ''))
   return await Promise.all(
-    wanted.map(async ({ purpose, secretName, made }) => {
+    desired.map(async ({ purpose, secretName, made }) => {
       const secret = made
         ? await ownSecret(api, resource, secretName)
         : await api.get('Secret', namespace, secretName)
-      if (purpose === 'tls') believe(memory, secret?.data?.['tls.crt'])
+      if (purpose === 'tls') pinCertificate(memory, secret?.data?.['tls.crt'])
       const lacking = entriesOf(purpose).filter((entry) => (secret?.data?.[entry] ?? '') === '')
       const fault =
         secret === null ? 'is not there' : lacking.length === 0 ? '' : `has no ${lacking.join(', ')}`
@@ -209,26 +225,29 @@ const readCertificates = async (
   )
 }
 
-/** Replicas are known by the certificate of the Secret, or by one before, which a pod may still show. */
-const believe = (memory: Memory, encoded: string | undefined): void => {
+/**
+ * Pins the Secret's certificate for connections to replicas. The previous two stay pinned, because a pod may
+ * still present one of them.
+ */
+const pinCertificate = (memory: ClusterMemory, encoded: string | undefined): void => {
   if (encoded === undefined || encoded === '') return
   const [leaf = ''] = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/.exec(atob(encoded)) ?? []
   if (leaf !== '' && memory.certificates[0] !== leaf)
     memory.certificates = [leaf, ...memory.certificates.filter((c) => c !== leaf)].slice(0, 3)
 }
 
-const askAll = async (
+const queryMembers = async (
   world: World,
   resource: TrackerCluster,
   pods: readonly KubeObject[],
-  podsSeen: readonly PodSeen[],
-  memory: Memory,
-): Promise<MemberSeen[]> => {
-  const names = new Set(podsSeen.map((p) => p.name))
+  observedPods: readonly ObservedPod[],
+  memory: ClusterMemory,
+): Promise<ObservedMember[]> => {
+  const names = new Set(observedPods.map((p) => p.name))
   for (const name of memory.heard.keys()) if (!names.has(name)) memory.heard.delete(name)
-  const asked = podsSeen.map(async (pod): Promise<MemberSeen> => {
+  const queries = observedPods.map(async (pod): Promise<ObservedMember> => {
     const address = addressOf(resource, pods.find((p) => p.metadata.uid === pod.uid)!)
-    if (address !== null && pod.phase === 'Running') await ask(world, address, memory)
+    if (address !== null && pod.phase === 'Running') await queryMember(world, address, memory)
     const heard = memory.heard.get(pod.name)
     return {
       pod: pod.name,
@@ -239,10 +258,10 @@ const askAll = async (
       error: heard?.error ?? 'it does not run',
     }
   })
-  return Promise.all(asked)
+  return Promise.all(queries)
 }
 
-const ask = async (world: World, address: MemberAddress, memory: Memory): Promise<void> => {
+const queryMember = async (world: World, address: MemberAddress, memory: ClusterMemory): Promise<void> => {
   try {
     const report = await world.members.status(address)
     memory.heard.set(address.pod, { podUid: address.podUid, report, atMs: world.nowMs(), error: '' })
@@ -258,7 +277,7 @@ const ask = async (world: World, address: MemberAddress, memory: Memory): Promis
   }
 }
 
-/** null: the pod has no address yet. */
+/** Returns the address of a pod's control API, or null if the pod has no IP yet. */
 export const addressOf = (resource: TrackerCluster, pod: KubeObject): MemberAddress | null => {
   const ip = (pod.status as { podIP?: string } | undefined)?.podIP ?? ''
   const { name, namespace } = resource.metadata

@@ -1,27 +1,30 @@
-// A TorrentPolicy as the list that it asks for, and what is said about it.
-// Refuses: half a list; one faulty entry and nothing is changed.
+// Builds the desired access list from a TorrentPolicy and resolves conflicts between policies. A single
+// invalid entry invalidates the whole list.
 
 import { readInfoHash } from '@skep/wire/info-hash.ts'
 import type { TorrentPolicy } from './model/types.ts'
 
-/** Faults told; more are only counted. */
-const FAULTS_TOLD = 5
+/** Maximum number of errors listed in the message. The rest are only counted. */
+const MAX_REPORTED_ERRORS = 5
 
-export type WishedList =
-  /** 40 hexadecimal digits each, sorted, each once. */
+export type DesiredList =
+  /** `hashes` are sorted, unique and 40 hexadecimal digits each. */
   | { readonly kind: 'list'; readonly hashes: readonly string[] }
   | { readonly kind: 'fault'; readonly message: string }
 
-/** `texts`: values of the ConfigMap that is named, a list each, by entry. */
-export const wishedList = (
+/**
+ * Returns the policy's list or a validation error. `texts` holds the entries of the referenced ConfigMap by
+ * key.
+ */
+export const desiredList = (
   { infoHashes = [], list }: TorrentPolicy['spec'],
   texts: Readonly<Record<string, string>>,
-): WishedList => {
+): DesiredList => {
   const found = new Set<string>()
-  const faults: string[] = []
+  const errors: string[] = []
   const take = (entry: string, where: string): void => {
     const hash = readInfoHash(entry)
-    if (hash === null) faults.push(`${where}: ${entry.slice(0, 60)} is not an info_hash`)
+    if (hash === null) errors.push(`${where}: ${entry.slice(0, 60)} is not an info_hash`)
     else found.add(hash)
   }
   infoHashes.forEach((entry, i) => {
@@ -32,9 +35,12 @@ export const wishedList = (
       const entry = line.replace(/#.*$/, '').trim()
       if (entry !== '') take(entry, `${name} line ${i + 1}`)
     })
-  if (faults.length > 0) {
-    const more = faults.length > FAULTS_TOLD ? ` and ${faults.length - FAULTS_TOLD} more` : ''
-    return { kind: 'fault', message: `nothing is changed: ${faults.slice(0, FAULTS_TOLD).join('; ')}${more}` }
+  if (errors.length > 0) {
+    const more = errors.length > MAX_REPORTED_ERRORS ? ` and ${errors.length - MAX_REPORTED_ERRORS} more` : ''
+    return {
+      kind: 'fault',
+      message: `nothing is changed: ${errors.slice(0, MAX_REPORTED_ERRORS).join('; ')}${more}`,
+    }
   }
   if (found.size === 0 && list === 'Allow')
     return {
@@ -45,12 +51,15 @@ export const wishedList = (
 }
 
 /**
- * The oldest of those that are for the same list of the same cluster counts; by name where they are of one
- * second.
+ * Returns the older policy for the same list and cluster that takes precedence over this one, or null if
+ * there is none. Ties are broken by name.
  */
-export const elderOf = (policy: TorrentPolicy, all: readonly TorrentPolicy[]): TorrentPolicy | null => {
+export const precedingPolicy = (
+  policy: TorrentPolicy,
+  all: readonly TorrentPolicy[],
+): TorrentPolicy | null => {
   const age = (p: TorrentPolicy): string => `${p.metadata.creationTimestamp ?? ''} ${p.metadata.name}`
-  const rivals = all.filter(
+  const conflicting = all.filter(
     (p) =>
       p.metadata.uid !== policy.metadata.uid &&
       p.metadata.deletionTimestamp === undefined &&
@@ -58,5 +67,5 @@ export const elderOf = (policy: TorrentPolicy, all: readonly TorrentPolicy[]): T
       p.spec.list === policy.spec.list &&
       age(p) < age(policy),
   )
-  return rivals.sort((a, b) => (age(a) < age(b) ? -1 : 1))[0] ?? null
+  return conflicting.sort((a, b) => (age(a) < age(b) ? -1 : 1))[0] ?? null
 }

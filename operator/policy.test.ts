@@ -1,23 +1,23 @@
-// TorrentPolicy: the list of a cluster is what the resource says, everywhere, and off when the resource is
-// gone.
+// Tests that a TorrentPolicy is applied to all replicas and that its list is disabled when the policy is
+// deleted.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { AccessSeen, Lists } from './lists.ts'
+import type { Lists, ObservedAccessList } from './lists.ts'
 import type { TorrentPolicy } from './model/types.ts'
 import { reconcilePolicy } from './policy.ts'
-import { wishedList } from './policy-list.ts'
+import { desiredList } from './policy-list.ts'
 import { putCluster, putPods, type TestWorld, testWorld } from './world.case.ts'
 
 const A = 'a'.repeat(40)
 const B = 'b'.repeat(40)
 
-/** Lists of three replicas; what the leader is told reaches those in `linked`. */
+/** Fakes the replicas' lists. A write to the leader is replicated to the pods that `linked` returns. */
 const replicas = (linked: () => readonly string[]) => {
-  const off: AccessSeen = { active: false, revision: 0, hashes: [] }
-  const at = new Map<string, AccessSeen>()
+  const off: ObservedAccessList = { active: false, revision: 0, hashes: [] }
+  const at = new Map<string, ObservedAccessList>()
   const asked: string[] = []
-  const write = (leader: string, seen: AccessSeen): void => {
+  const write = (leader: string, seen: ObservedAccessList): void => {
     for (const pod of [leader, ...linked()]) at.set(pod, seen)
   }
   const lists: Lists = {
@@ -52,12 +52,12 @@ const put = ({ server }: TestWorld, name: string, spec: Partial<TorrentPolicy['s
 }
 const statusOf = ({ server }: TestWorld, name: string): NonNullable<TorrentPolicy['status']> =>
   (server.get('TorrentPolicy', 'ns', name) as unknown as TorrentPolicy).status!
-const said = (w: TestWorld, name: string): string => {
+const readyCondition = (w: TestWorld, name: string): string => {
   const [c] = statusOf(w, name).conditions ?? []
   return `${c?.status} ${c?.reason}: ${c?.message}`
 }
 
-test('a list is told to the leader, counted on each replica, and turned off with its policy', async () => {
+test('writes the list to the leader, counts the replicas that have it, and disables it on deletion', async () => {
   const w = testWorld()
   let linked: string[] = ['demo-0']
   const { lists, asked } = replicas(() => linked)
@@ -65,7 +65,7 @@ test('a list is told to the leader, counted on each replica, and turned off with
   putPods(w, 3)
   put(w, 'p', { infoHashes: [A], infoHashesFrom: { configMapName: 'more' } })
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.equal(said(w, 'p'), 'False NoConfigMap: there is no ConfigMap entry more')
+  assert.equal(readyCondition(w, 'p'), 'False NoConfigMap: there is no ConfigMap entry more')
   w.server.create({
     apiVersion: 'v1',
     kind: 'ConfigMap',
@@ -73,13 +73,13 @@ test('a list is told to the leader, counted on each replica, and turned off with
     data: { list: `# comment\n${B} # why\n` },
   })
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.equal(said(w, 'p'), 'False Spreading: 2 torrents, in force on 2 of 3 replicas')
+  assert.equal(readyCondition(w, 'p'), 'False Spreading: 2 torrents, in force on 2 of 3 replicas')
   linked = ['demo-0', 'demo-2']
   const { revision, entries } = statusOf(w, 'p')
   assert.deepEqual([revision, entries], [1, 2])
   lists.replace({ pod: 'demo-1' } as never, 'Deny', [A, B], 1)
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.equal(said(w, 'p'), 'True InForce: 2 torrents, in force on 3 of 3 replicas')
+  assert.equal(readyCondition(w, 'p'), 'True InForce: 2 torrents, in force on 3 of 3 replicas')
   asked.length = 0
   const { version } = { version: w.server.get('TorrentPolicy', 'ns', 'p')!.metadata.resourceVersion }
   await reconcilePolicy(w, lists, 'ns', 'p')
@@ -91,7 +91,7 @@ test('a list is told to the leader, counted on each replica, and turned off with
   assert.equal(w.server.get('TorrentPolicy', 'ns', 'p'), null)
 })
 
-test('of two policies for one list the older counts, and goes on to when one of them goes', async () => {
+test('the older of two policies for a list wins, and the newer takes over when it is deleted', async () => {
   const w = testWorld()
   const { lists, asked } = replicas(() => [])
   putCluster(w, {}, { leader: 'demo-0' })
@@ -100,43 +100,43 @@ test('of two policies for one list the older counts, and goes on to when one of 
   w.now += 5000
   put(w, 'young', { infoHashes: [B] })
   for (const name of ['old', 'young']) await reconcilePolicy(w, lists, 'ns', name)
-  assert.match(said(w, 'old'), /^True InForce/)
-  assert.equal(said(w, 'young'), 'False Conflict: TorrentPolicy old is older and for the same list')
+  assert.match(readyCondition(w, 'old'), /^True InForce/)
+  assert.equal(readyCondition(w, 'young'), 'False Conflict: TorrentPolicy old is older and for the same list')
   w.server.delete('TorrentPolicy', 'ns', 'old', {})
   for (const name of ['old', 'young']) await reconcilePolicy(w, lists, 'ns', name)
   assert.deepEqual(asked, ['demo-0 replace 1', 'demo-0 replace 1'], 'never off between')
-  assert.match(said(w, 'young'), /^True InForce/)
+  assert.match(readyCondition(w, 'young'), /^True InForce/)
 })
 
-test('without a cluster, or a leader, it waits and says so; a cluster that is gone holds no policy back', async () => {
+test('a policy reports a missing cluster or leader, and can be deleted after its cluster is gone', async () => {
   const w = testWorld()
   const { lists, asked } = replicas(() => [])
   put(w, 'p', { infoHashes: [A] })
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.equal(said(w, 'p'), 'False NoCluster: there is no TrackerCluster demo')
+  assert.equal(readyCondition(w, 'p'), 'False NoCluster: there is no TrackerCluster demo')
   putCluster(w, {}, {})
   putPods(w, 1)
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.match(said(w, 'p'), /^False NoLeader/)
+  assert.match(readyCondition(w, 'p'), /^False NoLeader/)
   w.server.delete('TrackerCluster', 'ns', 'demo', {})
   w.server.delete('TorrentPolicy', 'ns', 'p', {})
   assert.equal(await reconcilePolicy(w, lists, 'ns', 'p'), null)
   assert.deepEqual(asked, [])
 })
 
-test('one faulty entry and nothing is changed; the fault is named with its place', () => {
+test('an invalid entry rejects the whole list, and the error names its location', () => {
   const spec = { clusterName: 'demo', list: 'Deny' } as const
-  const fault = (more: object, texts: Record<string, string> = {}): string => {
-    const wished = wishedList({ ...spec, ...more }, texts)
-    return wished.kind === 'fault' ? wished.message : 'none'
+  const errorOf = (more: object, texts: Record<string, string> = {}): string => {
+    const desired = desiredList({ ...spec, ...more }, texts)
+    return desired.kind === 'fault' ? desired.message : 'none'
   }
-  assert.match(fault({ infoHashes: [A, 'nonsense'] }), /spec\.infoHashes\[1\]: nonsense/)
-  assert.match(fault({}, { list: `${A}\nzz` }), /list line 2: zz/)
-  assert.match(fault({ infoHashes: Array.from({ length: 9 }, () => 'x') }), /and 4 more$/)
-  assert.match(fault({ list: 'Allow' }), /would refuse every torrent/)
-  assert.equal(fault({}), 'none')
+  assert.match(errorOf({ infoHashes: [A, 'nonsense'] }), /spec\.infoHashes\[1\]: nonsense/)
+  assert.match(errorOf({}, { list: `${A}\nzz` }), /list line 2: zz/)
+  assert.match(errorOf({ infoHashes: Array.from({ length: 9 }, () => 'x') }), /and 4 more$/)
+  assert.match(errorOf({ list: 'Allow' }), /would refuse every torrent/)
+  assert.equal(errorOf({}), 'none')
   const magnet = `magnet:?xt=urn:btih:${A}&dn=x`
-  assert.deepEqual(wishedList({ ...spec, infoHashes: [B, magnet, A.toUpperCase()] }, {}), {
+  assert.deepEqual(desiredList({ ...spec, infoHashes: [B, magnet, A.toUpperCase()] }, {}), {
     kind: 'list',
     hashes: [A, B],
   })

@@ -1,32 +1,32 @@
-// A pass over one TorrentPolicy: read its list, make the cluster's list the same (at the leader), look on how
-// many replicas it is in force, say so. When the policy is deleted the list is turned off. Refuses: to merge;
-// one policy a list, the oldest.
+// Reconciles a TorrentPolicy: writes its list to the cluster's leader and reports in the status how many
+// replicas have applied it. Deleting the policy disables the list. Policies for the same list are not merged;
+// the oldest wins.
 
 import { counted } from '@skep/wire/words.ts'
-import type { AccessSeen, Lists } from './lists.ts'
+import type { Lists, ObservedAccessList } from './lists.ts'
 import type { KubeObject, MemberAddress } from './model/ports.ts'
 import type { Condition, TorrentPolicy, TrackerCluster } from './model/types.ts'
 import { rfc3339 } from './model/units.ts'
 import { addressOf } from './observe.ts'
-import { elderOf, wishedList } from './policy-list.ts'
+import { desiredList, precedingPolicy } from './policy-list.ts'
 import { writeIfNew } from './status.ts'
 import { replicasOf, type World } from './world.ts'
 
 const POLICY_FINALIZER = 'skep.dev/policy'
-const AGAIN_MS = 5000
-/** `skep ctl access` may change the list as well: it is put right so often. */
-const LOOK_MS = 60_000
+const RETRY_MS = 5000
+/** Resync interval, which reverts changes made with `skep ctl access`. */
+const RESYNC_MS = 60_000
 
-type Said = { readonly ok: boolean; readonly reason: string; readonly message: string }
+type ReadyState = { readonly ok: boolean; readonly reason: string; readonly message: string }
 type Outcome = {
-  readonly said: Said
+  readonly said: ReadyState
   readonly more: Partial<NonNullable<TorrentPolicy['status']>>
   readonly againMs: number
-  /** The policy, where it was written on the way. */
+  /** The updated policy if this reconcile patched it, or null. */
   readonly written: KubeObject | null
 }
 
-/** When to come again, milliseconds; null: it is gone. */
+/** Returns the requeue delay in milliseconds, or null if the policy was deleted. */
 export const reconcilePolicy = async (
   world: World,
   lists: Lists,
@@ -38,7 +38,7 @@ export const reconcilePolicy = async (
   const policy = found as unknown as TorrentPolicy
   const cluster = world.api.cached('TrackerCluster', namespace, policy.spec.clusterName)
   const resource = cluster === null ? null : (cluster as unknown as TrackerCluster)
-  if (policy.metadata.deletionTimestamp !== undefined) return await retire(world, lists, policy, resource)
+  if (policy.metadata.deletionTimestamp !== undefined) return await finalize(world, lists, policy, resource)
   const { said, more, againMs, written } = await enforce(world, lists, policy, resource)
   const condition: Condition = {
     type: 'Ready',
@@ -73,53 +73,59 @@ const enforce = async (
   cluster: TrackerCluster | null,
 ): Promise<Outcome> => {
   const { namespace, finalizers = [] } = policy.metadata
-  const not = (reason: string, message: string, againMs = AGAIN_MS): Outcome => ({
+  const notReady = (reason: string, message: string, againMs = RETRY_MS): Outcome => ({
     said: { ok: false, reason, message },
     more: {},
     againMs,
     written: null,
   })
-  if (cluster === null) return not('NoCluster', `there is no TrackerCluster ${policy.spec.clusterName}`)
+  if (cluster === null) return notReady('NoCluster', `there is no TrackerCluster ${policy.spec.clusterName}`)
   const all = world.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
-  const elder = elderOf(policy, all)
-  if (elder !== null)
-    return not('Conflict', `TorrentPolicy ${elder.metadata.name} is older and for the same list`, LOOK_MS)
+  const preceding = precedingPolicy(policy, all)
+  if (preceding !== null)
+    return notReady(
+      'Conflict',
+      `TorrentPolicy ${preceding.metadata.name} is older and for the same list`,
+      RESYNC_MS,
+    )
   const texts = await textsOf(world, policy)
   if (texts === null)
-    return not('NoConfigMap', `there is no ConfigMap entry ${policy.spec.infoHashesFrom?.configMapName}`)
-  const wished = wishedList(policy.spec, texts)
-  if (wished.kind === 'fault') return not('InvalidSpec', wished.message)
+    return notReady('NoConfigMap', `there is no ConfigMap entry ${policy.spec.infoHashesFrom?.configMapName}`)
+  const desired = desiredList(policy.spec, texts)
+  if (desired.kind === 'fault') return notReady('InvalidSpec', desired.message)
   const replicas = addressesOf(world, cluster)
   const leader = replicas.find((at) => at.pod === cluster.status?.leader)
-  if (leader === undefined) return not('NoLeader', 'no replica leads that could change the list')
-  if (cluster.spec.paused === true) return not('Paused', 'the cluster is paused')
-  // Before anything is changed, so that nothing stays behind when the policy goes.
+  if (leader === undefined) return notReady('NoLeader', 'no replica leads that could change the list')
+  if (cluster.spec.paused === true) return notReady('Paused', 'the cluster is paused')
+  // Add the finalizer before changing the list, so that deleting the policy always cleans up.
   const written = finalizers.includes(POLICY_FINALIZER)
     ? null
     : await setFinalizers(world, policy, [...finalizers, POLICY_FINALIZER])
   const { list } = policy.spec
-  const there = await lists.read(leader, list)
-  const revision = isSame(there, wished.hashes)
-    ? there.revision
-    : await lists.replace(leader, list, wished.hashes, there.revision)
+  const current = await lists.read(leader, list)
+  const revision = isSame(current, desired.hashes)
+    ? current.revision
+    : await lists.replace(leader, list, desired.hashes, current.revision)
   const seen = await Promise.allSettled(replicas.map((at) => lists.read(at, list)))
-  const inForce = seen.filter((s) => s.status === 'fulfilled' && isSame(s.value, wished.hashes)).length
-  const inForceText = `${inForce} of ${replicas.length}`
-  const whole = inForce === replicas.length
+  const applied = seen.filter((s) => s.status === 'fulfilled' && isSame(s.value, desired.hashes)).length
+  const appliedText = `${applied} of ${replicas.length}`
+  const complete = applied === replicas.length
   return {
     said: {
-      ok: whole,
-      reason: whole ? 'InForce' : 'Spreading',
-      message: `${counted(wished.hashes.length, 'torrent')}, in force on ${inForceText} replicas`,
+      ok: complete,
+      reason: complete ? 'InForce' : 'Spreading',
+      message: `${counted(desired.hashes.length, 'torrent')}, in force on ${appliedText} replicas`,
     },
-    more: { entries: wished.hashes.length, revision, inForce: inForceText },
-    againMs: whole ? LOOK_MS : AGAIN_MS,
+    more: { entries: desired.hashes.length, revision, inForce: appliedText },
+    againMs: complete ? RESYNC_MS : RETRY_MS,
     written,
   }
 }
 
-const isSame = (there: AccessSeen, wished: readonly string[]): boolean =>
-  there.active && there.hashes.length === wished.length && there.hashes.every((h, i) => h === wished[i])
+const isSame = (current: ObservedAccessList, desired: readonly string[]): boolean =>
+  current.active &&
+  current.hashes.length === desired.length &&
+  current.hashes.every((h, i) => h === desired[i])
 
 const textsOf = async (
   { api }: World,
@@ -127,7 +133,7 @@ const textsOf = async (
 ): Promise<Readonly<Record<string, string>> | null> => {
   const from = spec.infoHashesFrom
   if (from === undefined) return {}
-  // Somebody else's: it has no label of ours, so no cache holds it.
+  // The user's ConfigMap lacks the cluster label, so it is not cached.
   const found = await api.get('ConfigMap', metadata.namespace, from.configMapName)
   const data = found?.data
   if (data === undefined) return null
@@ -148,10 +154,10 @@ const setFinalizers = (
 }
 
 /**
- * Without its policy a list is off. A cluster that is gone, or never changed by this policy, has nothing to
- * turn off.
+ * Finalizes a deleted policy by disabling its list. This is skipped if the cluster is gone or the policy was
+ * never applied.
  */
-const retire = async (
+const finalize = async (
   world: World,
   lists: Lists,
   policy: TorrentPolicy,
@@ -168,8 +174,8 @@ const retire = async (
         p.spec.list === policy.spec.list,
     )
     const leader = addressesOf(world, cluster).find((at) => at.pod === cluster.status?.leader)
-    if (leader === undefined) return AGAIN_MS
-    // A younger policy takes the list over as it is.
+    if (leader === undefined) return RETRY_MS
+    // If another policy exists for the list, leave the list enabled for it to take over.
     if (others.length === 0) await lists.off(leader, policy.spec.list)
   }
   await setFinalizers(

@@ -1,11 +1,11 @@
-// The queue of passes: one pass a cluster at a time, nothing forgotten, failures slowed down.
+// Tests the work queue: one reconcile per key at a time, no lost keys, and backoff after failures.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { newQueue } from './queue.ts'
 
-test('a key is handed out once, however often it was added', () => {
+test('a key added several times is returned once', () => {
   const queue = newQueue()
   queue.add('a', 0)
   queue.add('a', 1)
@@ -14,7 +14,7 @@ test('a key is handed out once, however often it was added', () => {
   assert.equal(queue.take(100), null)
 })
 
-test('what happens during a pass leads to another one after it, not beside it', () => {
+test('a key added while it is being processed is returned again only after it is done', () => {
   const queue = newQueue()
   queue.add('a', 0)
   assert.equal(queue.take(0), 'a')
@@ -24,7 +24,7 @@ test('what happens during a pass leads to another one after it, not beside it', 
   assert.equal(queue.take(10), 'a')
 })
 
-test('the sooner of two plans counts, and the longest due goes first', () => {
+test('the earlier of two due times wins, and the most overdue key is returned first', () => {
   const queue = newQueue()
   queue.addAt('late', 100)
   queue.addAt('late', 30)
@@ -36,7 +36,7 @@ test('the sooner of two plans counts, and the longest due goes first', () => {
   assert.equal(queue.nextMs(), null)
 })
 
-test('failures wait longer and longer, up to a limit; one success forgives them all', () => {
+test('backoff doubles up to a limit and resets after a success', () => {
   const queue = newQueue({ firstMs: 100, mostMs: 1000 })
   const waits = []
   let now = 0
@@ -44,7 +44,7 @@ test('failures wait longer and longer, up to a limit; one success forgives them 
   for (let i = 0; i < 6; i++) {
     now = queue.nextMs()!
     assert.equal(queue.take(now), 'a')
-    // Something happens meanwhile: it must not make the wait shorter.
+    // An event during the failed reconcile must not shorten the backoff.
     queue.add('a', now)
     waits.push(queue.failed('a', now, 0.5))
     assert.equal(queue.nextMs(), now + waits.at(-1)!)
@@ -57,7 +57,7 @@ test('failures wait longer and longer, up to a limit; one success forgives them 
   assert.equal(queue.failed('a', 0, 0.5), 100)
 })
 
-test('no key is lost and none is out twice, whatever is done in whatever order', () => {
+test('no key is lost or processed concurrently, for any sequence of operations', () => {
   const step = fc.tuple(
     fc.constantFrom('add', 'later', 'take', 'done', 'failed'),
     fc.constantFrom('a', 'b', 'c'),

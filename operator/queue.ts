@@ -1,27 +1,29 @@
-// Keys of resources that want a pass: each at most once, now or later, backed off when a pass fails. A key
-// whose pass is under way is not handed out again before that pass has ended, so one cluster is never worked
-// on twice at once. Refuses: clocks and timers; the time is an argument, and whoever waits asks when there is
-// something to do.
+// Work queue of resource keys, with deduplication, delays and backoff after failures. A key is not returned
+// again while it is being processed, so a cluster is never reconciled concurrently. The queue has no timers:
+// callers pass in the time and use `nextMs` to decide how long to sleep.
 
 export type Queue = {
-  /** Due at once, whatever was planned; while its pass runs: again right after it. */
+  /** Makes the key due now. If it is being processed, it becomes due again afterwards. */
   add(key: string, nowMs: number): void
-  /** Due at that time, unless it is due sooner. */
+  /** Makes the key due at `atMs`, unless it is already due earlier. */
   addAt(key: string, atMs: number): void
-  /** A key that is due, handed out until `done` or `failed`; null: none. Longest due first. */
+  /** Returns the most overdue key, or null if none is due. The caller must then call `done` or `failed`. */
   take(nowMs: number): string | null
-  /** Its pass went well; it is due again at `againAtMs`, or null: when something happens. */
+  /**
+   * Marks a successful reconcile. The key is due again at `againAtMs` or, if that is null, when it is next
+   * added.
+   */
   done(key: string, againAtMs: number | null): void
   /**
-   * Its pass failed; the wait doubles with each failure in a row. Returns that wait. `chance`: 0 to 1,
-   * spreads waits.
+   * Marks a failed reconcile and returns the backoff delay, which doubles with each consecutive failure.
+   * `chance` is a random number from 0 to 1 for jitter.
    */
   failed(key: string, nowMs: number, chance: number): number
-  /** The resource is gone. */
+  /** Drops the key of a deleted resource. */
   forget(key: string): void
-  /** When the next key is due; null: none is planned. */
+  /** Returns when the next key is due, or null if none is queued. */
   nextMs(): number | null
-  /** Keys that are due or planned. */
+  /** Returns the number of queued keys, whether due or delayed. */
   size(): number
 }
 
@@ -31,7 +33,7 @@ const BACKOFF: Backoff = { firstMs: 500, mostMs: 60_000 }
 
 export const newQueue = ({ firstMs, mostMs }: Backoff = BACKOFF): Queue => {
   const due = new Map<string, number>()
-  /** Under way -> when it is due again. */
+  /** Keys being processed, mapped to their next due time. */
   const running = new Map<string, number | null>()
   const failures = new Map<string, number>()
   const sooner = (a: number | null | undefined, b: number): number => (a == null ? b : Math.min(a, b))
@@ -65,7 +67,7 @@ export const newQueue = ({ firstMs, mostMs }: Backoff = BACKOFF): Queue => {
       const count = failures.get(key) ?? 0
       failures.set(key, count + 1)
       const waitMs = Math.min(mostMs, firstMs * 2 ** Math.min(count, 30)) * (0.75 + chance / 2)
-      // What happened during a failed pass does not shorten the wait: it would turn a fault into a hot loop.
+      // Discard adds made during a failed reconcile. They would bypass the backoff and cause a hot loop.
       running.set(key, null)
       end(key, nowMs + waitMs)
       return waitMs

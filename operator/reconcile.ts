@@ -1,6 +1,5 @@
-// One pass over one cluster: observe, plan one step, act, say so in status. The whole way, and nothing else.
-// Refuses: to decide (plan/), to wait (queue.ts), and to lose what was planned because acting failed: status
-// is written anyway.
+// Reconciles one TrackerCluster: observes, plans one step, executes it and writes the status. The status is
+// written even if the step fails.
 
 import { act, StepFailed } from './act.ts'
 import { ApiError, CONFLICT, type KubeObject } from './model/ports.ts'
@@ -11,11 +10,11 @@ import { plan } from './plan/plan.ts'
 import { writeIfNew } from './status.ts'
 import { clusterKey, memoryOf, type World } from './world.ts'
 
-/** null: the resource is gone. */
-export type Pass = { readonly plan: Plan; readonly wroteStatus: boolean } | null
+/** Result of a reconcile, or null if the resource no longer exists. */
+export type ReconcileResult = { readonly plan: Plan; readonly wroteStatus: boolean } | null
 
-/** Rejects when the step or the status could not be written; the queue backs off then. */
-export const reconcile = async (world: World, namespace: string, name: string): Promise<Pass> => {
+/** Rejects if the step or the status write fails, which makes the queue back off. */
+export const reconcile = async (world: World, namespace: string, name: string): Promise<ReconcileResult> => {
   const found = world.api.cached('TrackerCluster', namespace, name)
   if (found === null) {
     world.memories.delete(clusterKey(namespace, name))
@@ -32,13 +31,13 @@ export const reconcile = async (world: World, namespace: string, name: string): 
   } catch (error) {
     failure = error
     const message = reasonOf(error)
-    // Somebody was quicker: no news to anybody.
+    // Write conflicts are routine and are not reported.
     if (!(error instanceof ApiError && error.code === CONFLICT)) {
       memoryOf(world, resource).failure = message
       await world.api.event({ about: found, type: 'Warning', reason: 'StepFailed', message })
     }
   }
-  // An old view is only fit to wait; what it says of the cluster may be wrong by now.
+  // Do not write a status that was computed from a stale cache.
   const wroteStatus = seen.stale === null && (await writeStatus(world, resource, planned.status))
   if (failure !== null) throw failure
   return { plan: planned, wroteStatus }
@@ -49,13 +48,13 @@ export const reasonOf = (error: unknown): string =>
     ? error.message
     : String(error)
 
-/** Only if it says something else than what is there. */
+/** Writes the status if it changed, and returns whether it did. */
 const writeStatus = async (
   world: World,
   resource: TrackerCluster,
   status: TrackerClusterStatus,
 ): Promise<boolean> => {
-  // The last finalizer was taken away: nobody is left to be told.
+  // The last finalizer was removed, so the resource no longer exists.
   const { deletionTimestamp, finalizers = [] } = resource.metadata
   if (deletionTimestamp !== undefined && finalizers.length === 0) return false
   const done = await writeIfNew(world, resource as unknown as KubeObject, status)

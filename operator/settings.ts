@@ -1,19 +1,20 @@
-// Settings that the log keeps: options only seed them at birth, so a wish that changes later is told to the
-// leader. Refuses: restarts for them, and to ask again for what was asked of the same leader.
+// Syncs the cluster-wide settings stored in the Raft log with the spec. Command-line options only set their
+// initial values at bootstrap, so later changes are sent to the leader and need no restart. The settings are
+// rechecked when the spec or the leader changes, and periodically.
 
 import { parseNetwork } from '@skep/wire/network.ts'
 import { counted } from '@skep/wire/words.ts'
 import type { Lists } from './lists.ts'
 import type { KubeObject, MemberAddress } from './model/ports.ts'
-import { settle } from './model/settle.ts'
+import { withDefaults } from './model/settle.ts'
 import type { TrackerCluster } from './model/types.ts'
 import { addressOf } from './observe.ts'
 import { memoryOf, replicasOf, type World } from './world.ts'
 
-/** Somebody may change them by `skep ctl settings`: they are put right so often, milliseconds. */
-const LOOK_MS = 60_000
+/** Resync interval, which reverts changes made with `skep ctl settings`. */
+const RESYNC_MS = 60_000
 
-export const keepSettings = async (
+export const syncSettings = async (
   world: World,
   lists: Pick<Lists, 'settings' | 'setSettings' | 'read' | 'replace'>,
   namespace: string,
@@ -27,39 +28,44 @@ export const keepSettings = async (
   const memory = memoryOf(world, resource)
   const of = `${metadata.generation} ${status.leader} ${status.term}`
   const { settingsKept: before } = memory
-  if (before.of === of && world.nowMs() - before.atMs < LOOK_MS) return
+  if (before.of === of && world.nowMs() - before.atMs < RESYNC_MS) return
   const pod = replicasOf(world.api, resource).find((p) => p.metadata.name === status.leader)
   const at = pod === undefined ? null : addressOf(resource, pod)
   if (at === null) return
-  const { allowPrivate, tickets } = settle(spec, world.version)
-  // What the specification does not say is left to `skep ctl settings`.
-  const wanted = { allowPrivate, ...(tickets === undefined ? {} : { tickets }) }
-  const is = await lists.settings(at)
-  const changed = (Object.keys(wanted) as (keyof typeof wanted)[]).filter((key) => is[key] !== wanted[key])
+  const { allowPrivate, tickets } = withDefaults(spec, world.version)
+  // Settings that the spec omits are left to `skep ctl settings`.
+  const desired = { allowPrivate, ...(tickets === undefined ? {} : { tickets }) }
+  const current = await lists.settings(at)
+  const changed = (Object.keys(desired) as (keyof typeof desired)[]).filter(
+    (key) => current[key] !== desired[key],
+  )
   if (changed.length > 0) {
-    await lists.setSettings(at, Object.fromEntries(changed.map((key) => [key, wanted[key]])))
+    await lists.setSettings(at, Object.fromEntries(changed.map((key) => [key, desired[key]])))
     await world.api.event({
       about: found,
       type: 'Normal',
       reason: 'SettingChanged',
-      message: `from now on ${changed.map((key) => `${key} is ${wanted[key]}`).join(', ')}`,
+      message: `from now on ${changed.map((key) => `${key} is ${desired[key]}`).join(', ')}`,
     })
   }
-  await keepNetworks(world, lists, at, found, spec.denyNetworks)
+  await syncDeniedNetworks(world, lists, at, found, spec.denyNetworks)
   memory.settingsKept = { of, atMs: world.nowMs() }
 }
 
-/** The whole list is the specification's; where that says nothing, `skep ctl access networks` has its way. */
-const keepNetworks = async (
+/**
+ * Replaces the denied networks with those in the spec. If the spec omits them, they are left to `skep ctl
+ * access networks`.
+ */
+const syncDeniedNetworks = async (
   world: World,
   lists: Pick<Lists, 'read' | 'replace'>,
   at: MemberAddress,
   about: KubeObject,
-  wished: readonly string[] | undefined,
+  networks: readonly string[] | undefined,
 ): Promise<void> => {
-  if (wished === undefined) return
-  const wanted = wished.map((text) => Buffer.from(parseNetwork(text) ?? []).toString('hex'))
-  const hashes = [...new Set(wanted)].filter((entry) => entry !== '').sort()
+  if (networks === undefined) return
+  const desired = networks.map((text) => Buffer.from(parseNetwork(text) ?? []).toString('hex'))
+  const hashes = [...new Set(desired)].filter((entry) => entry !== '').sort()
   const seen = await lists.read(at, 'Networks')
   if (seen.hashes.join() === hashes.join()) return
   await lists.replace(at, 'Networks', hashes, seen.revision)

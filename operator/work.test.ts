@@ -1,10 +1,10 @@
-// What wakes a pass, and what does not: the operator writes status itself.
+// Tests which watch events trigger a reconcile, and the worker pool's concurrency.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { KubeObject } from './model/ports.ts'
 import { newQueue } from './queue.ts'
-import { wokenBy, work } from './work.ts'
+import { keysToReconcile, work } from './work.ts'
 
 const cluster = (more: object = {}): KubeObject => ({
   apiVersion: 'skep.dev/v1alpha1',
@@ -17,10 +17,10 @@ const owned = (labels: Record<string, string>): KubeObject => ({
   metadata: { name: 'x', namespace: 'ns', labels },
 })
 
-test('a resource wakes its pass when its specification changes, not when its status does', () => {
+test('a change to the spec or metadata triggers a reconcile, and a status change does not', () => {
   const marks = new Map<string, string>()
   const woken = (object: KubeObject, type: 'put' | 'gone' = 'put'): string[] =>
-    wokenBy('TrackerCluster', { type, object }, marks)
+    keysToReconcile('TrackerCluster', { type, object }, marks)
   assert.deepEqual(woken(cluster()), ['TrackerCluster/ns/demo'])
   assert.deepEqual(woken(cluster({ resourceVersion: '2' })), [])
   assert.deepEqual(woken({ ...cluster(), status: { replicas: 3 } }), [])
@@ -34,20 +34,20 @@ test('a resource wakes its pass when its specification changes, not when its sta
   assert.equal(marks.size, 0)
 })
 
-test('what is owned wakes whom it belongs to', () => {
+test('a change to an owned object triggers a reconcile of its owner', () => {
   const woken = (labels: Record<string, string>): string[] =>
-    wokenBy('Pod', { type: 'put', object: owned(labels) }, new Map())
+    keysToReconcile('Pod', { type: 'put', object: owned(labels) }, new Map())
   assert.deepEqual(woken({ 'skep.dev/cluster': 'demo' }), ['TrackerCluster/ns/demo'])
   assert.deepEqual(woken({ 'skep.dev/cluster': 'demo', 'skep.dev/backup': 'b' }), ['TrackerBackup/ns/b'])
   assert.deepEqual(woken({ app: 'other' }), [])
 })
 
-test('passes run a few at once, never two of one key, and a stop waits for them', async () => {
+test('workers respect the concurrency limit, never share a key, and finish before shutdown', async () => {
   const queue = newQueue()
   const stop = new AbortController()
   const open: (() => void)[] = []
   const now = new Set<string>()
-  let most = 0
+  let maxConcurrent = 0
   let done = 0
   const working = work(
     queue,
@@ -55,7 +55,7 @@ test('passes run a few at once, never two of one key, and a stop waits for them'
     {
       nowMs: () => performance.now(),
       chance: () => 0.5,
-      // Nothing here becomes due by time.
+      // No key in this test is delayed, so only an abort ends the wait.
       wait: (_, signal) =>
         new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true })),
     },
@@ -63,7 +63,7 @@ test('passes run a few at once, never two of one key, and a stop waits for them'
     async (key) => {
       assert.ok(!now.has(key))
       now.add(key)
-      most = Math.max(most, now.size)
+      maxConcurrent = Math.max(maxConcurrent, now.size)
       await new Promise<void>((resolve) => open.push(resolve))
       now.delete(key)
       done++
@@ -91,6 +91,6 @@ test('passes run a few at once, never two of one key, and a stop waits for them'
     open.shift()?.()
     await new Promise((resolve) => setImmediate(resolve))
   }
-  assert.equal(most, 2)
+  assert.equal(maxConcurrent, 2)
   assert.equal(now.size, 0)
 })

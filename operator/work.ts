@@ -1,5 +1,5 @@
-// Turns what happens into passes: changes of watched objects become keys of the queue, due keys become
-// passes, a few at once. Refuses: to look at what changed; a pass looks at all.
+// Maps watch events to work queue keys, and runs reconciles for due keys with bounded concurrency.
+// Reconciliation is level-triggered: an event only identifies the resource to reconcile.
 
 import type { Clock } from './kube/clock.ts'
 import type { Change } from './kube/watch.ts'
@@ -7,7 +7,7 @@ import { BACKUP_LABEL, CLUSTER_LABEL } from './model/labels.ts'
 import type { KubeObject, WatchedKind } from './model/ports.ts'
 import type { Queue } from './queue.ts'
 
-/** `Kind/namespace/name` of a resource of ours. */
+/** Queue key of a custom resource: `Kind/namespace/name`. */
 export type Key = `${'TrackerCluster' | 'TorrentPolicy' | 'TrackerBackup'}/${string}/${string}`
 
 export const keyOf = (kind: string, namespace: string, name: string): Key =>
@@ -18,16 +18,20 @@ export const partsOf = (key: string): { kind: string; namespace: string; name: s
   return { kind, namespace, name }
 }
 
-const OWN: readonly string[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
+const CUSTOM_KINDS: readonly string[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
 
 /**
- * Which resources want a pass after a change. A resource itself only when something else than its status
- * changed: the operator writes status, and would wake itself up for ever. `marks`: of resources, as last
- * seen.
+ * Returns the keys to reconcile after a change. Status-only changes to a custom resource are ignored, because
+ * the operator's own status writes would otherwise cause an endless loop. `marks` holds a fingerprint of each
+ * resource's last seen metadata.
  */
-export const wokenBy = (kind: WatchedKind, { type, object }: Change, marks: Map<string, string>): Key[] => {
+export const keysToReconcile = (
+  kind: WatchedKind,
+  { type, object }: Change,
+  marks: Map<string, string>,
+): Key[] => {
   const { namespace = '', name, labels = {} } = object.metadata
-  if (OWN.includes(kind)) {
+  if (CUSTOM_KINDS.includes(kind)) {
     const key = keyOf(kind, namespace, name)
     const mark = type === 'gone' ? '' : markOf(object)
     if (marks.get(key) === mark) return []
@@ -49,8 +53,8 @@ const markOf = ({ metadata }: KubeObject): string => {
 }
 
 /**
- * Runs passes until the signal is raised and those under way have ended. `pass` says when to come again;
- * null: when woken.
+ * Runs reconciles until the signal is aborted and the running ones have finished. `pass` reconciles one key
+ * and returns the requeue delay, or null to wait for the next event.
  */
 export const work = (
   queue: Queue,
@@ -60,21 +64,21 @@ export const work = (
   pass: (key: string) => Promise<number | null>,
   onFailure: (key: string, error: unknown, waitMs: number) => void,
 ): { wake(): void; readonly ended: Promise<void> } => {
-  let nap = new AbortController()
+  let sleeping = new AbortController()
   const running = new Set<Promise<void>>()
-  const wake = (): void => nap.abort()
+  const wake = (): void => sleeping.abort()
   const one = async (key: string): Promise<void> => {
     try {
-      const againMs = await pass(key)
-      if (againMs === null) queue.done(key, null)
-      else queue.done(key, clock.nowMs() + againMs)
+      const requeueMs = await pass(key)
+      if (requeueMs === null) queue.done(key, null)
+      else queue.done(key, clock.nowMs() + requeueMs)
     } catch (error) {
       onFailure(key, error, queue.failed(key, clock.nowMs(), clock.chance()))
     }
   }
   const loop = async (): Promise<void> => {
     while (!signal.aborted) {
-      nap = new AbortController()
+      sleeping = new AbortController()
       const key = running.size < workers ? queue.take(clock.nowMs()) : null
       if (key !== null) {
         const done = one(key).then(() => {
@@ -87,7 +91,7 @@ export const work = (
       const next =
         running.size < workers ? (queue.nextMs() ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
       const waitMs = Math.min(60_000, Math.max(0, next - clock.nowMs()))
-      await clock.wait(waitMs, AbortSignal.any([signal, nap.signal]))
+      await clock.wait(waitMs, AbortSignal.any([signal, sleeping.signal]))
     }
     await Promise.all(running)
   }

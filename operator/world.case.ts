@@ -1,17 +1,25 @@
-// A world for tests of single passes: the API server in memory, its caches always up to date, and what was
-// told as events. Refuses: faults and replicas; the simulator has those.
+// Test fixture for single reconciles: an in-memory API server with always-current caches, and a record of
+// writes and events. It has no replicas or fault injection; use the simulator for those.
 
-import { type Api, ApiError, type KubeObject, TOO_MANY, type WideKind } from './model/ports.ts'
+import {
+  type Api,
+  ApiError,
+  type ClusterScopedKind,
+  type KubeObject,
+  TOO_MANY_REQUESTS,
+} from './model/ports.ts'
 import { Server } from './sim/server.ts'
 import type { World } from './world.ts'
 
 export type TestWorld = World & {
   readonly server: Server
-  /** `reason: message`, and writes as `apply Kind name`, `delete Kind name`, `evict name`, in order. */
+  /**
+   * Events (`reason: message`) and writes (`apply Kind name`, `delete Kind name`, `evict name`), in order.
+   */
   readonly done: string[]
-  /** What belongs to no namespace; null: may not be read. */
-  wide: Record<WideKind, readonly KubeObject[] | null>
-  /** Evictions are refused, as a disruption budget does. */
+  /** Cluster-scoped objects by kind. Null simulates a lack of permission. */
+  wide: Record<ClusterScopedKind, readonly KubeObject[] | null>
+  /** If true, evictions are rejected as by a disruption budget. */
   full: boolean
   now: number
 }
@@ -41,7 +49,7 @@ export const testWorld = (): TestWorld => {
       server.delete(kind, namespace, name, options)
     },
     async evict(namespace, pod, uid) {
-      if (world.full) throw new ApiError(TOO_MANY, 'the disruption budget forbids it')
+      if (world.full) throw new ApiError(TOO_MANY_REQUESTS, 'the disruption budget forbids it')
       done.push(`evict ${pod}`)
       server.delete('Pod', namespace, pod, { uid })
     },
@@ -49,18 +57,18 @@ export const testWorld = (): TestWorld => {
       done.push(`${reason}: ${message}`)
     },
   }
-  const answer = async () => ({ kind: 'done' as const, sentence: '' })
+  const succeed = async () => ({ kind: 'done' as const, sentence: '' })
   let keys = 0
   const world: TestWorld = {
     api,
     members: {
       status: () => Promise.reject(new Error('nobody is there')),
       sidecar: async () => '',
-      promote: answer,
-      demote: answer,
-      remove: answer,
-      transfer: answer,
-      drain: answer,
+      promote: succeed,
+      demote: succeed,
+      remove: succeed,
+      transfer: succeed,
+      drain: succeed,
     },
     nowMs: () => world.now,
     makeKey: () => `key-${++keys}-`.padEnd(40, 'k'),
@@ -83,7 +91,7 @@ export const testWorld = (): TestWorld => {
   return world
 }
 
-/** A TrackerCluster called demo in the namespace ns, as it is on the server. */
+/** Creates the TrackerCluster ns/demo and returns the stored object. */
 export const putCluster = ({ server }: TestWorld, spec: object = {}, status?: object): KubeObject => {
   server.create({
     apiVersion: 'skep.dev/v1alpha1',
@@ -95,7 +103,7 @@ export const putCluster = ({ server }: TestWorld, spec: object = {}, status?: ob
   return server.get('TrackerCluster', 'ns', 'demo')!
 }
 
-/** Pods of demo that run and have addresses. */
+/** Creates `n` running pods with IP addresses for the demo cluster. */
 export const putPods = ({ server }: TestWorld, n: number): void => {
   for (let i = 0; i < n; i++)
     server.create({

@@ -1,9 +1,8 @@
-// What a pass is given: the world to look at and act on, and what is remembered of a cluster between passes.
-// Losing the memory (the operator was started again) is harmless: it only saves questions. Refuses:
-// decisions.
+// The dependencies of a reconcile, and the per-cluster state that is kept between reconciles. That state is
+// only a cache, so losing it in a restart is harmless.
 
 import type { MakeCertificate } from './desired/certificates.ts'
-import { newWritten, type Written } from './kube/written.ts'
+import { newWriteTracker, type WriteTracker } from './kube/written.ts'
 import type { MemberReport } from './model/facts.ts'
 import { identity } from './model/labels.ts'
 import type { Api, KubeObject, Members } from './model/ports.ts'
@@ -12,48 +11,48 @@ import type { TrackerCluster } from './model/types.ts'
 export type World = {
   readonly api: Api
   readonly members: Members
-  /** Milliseconds since the epoch. */
+  /** Returns milliseconds since the epoch. */
   nowMs(): number
-  /** A new network key, at least 32 characters of chance. */
+  /** Generates a random network key of at least 32 characters. */
   makeKey(): string
   readonly makeCertificate: MakeCertificate
-  /** Where the operator's own image was pulled from; '' : nobody told it. */
+  /** Repository of the operator's own image, or '' if it is not configured. */
   readonly repository: string
-  /** The operator's own: the tag of images where none is named. */
+  /** The operator's version, which is the default image tag. */
   readonly version: string
-  /** By `namespace/name`. */
-  readonly memories: Map<string, Memory>
+  /** Per-cluster state by `namespace/name`. */
+  readonly memories: Map<string, ClusterMemory>
 }
 
-/** The last answer of a pod, and why the last question had none. */
-export type Heard = {
+/** A pod's last status report, and the error of the last request if it failed. */
+export type LastReport = {
   readonly podUid: string
   readonly report: MemberReport | null
   readonly atMs: number
   readonly error: string
 }
 
-export type Memory = {
-  readonly written: Written
-  /** By name of the pod. */
-  readonly heard: Map<string, Heard>
-  /** The cluster's network keys, the one in use first: members.ts needs them for its token. */
+export type ClusterMemory = {
+  readonly written: WriteTracker
+  /** Last status reports by pod name. */
+  readonly heard: Map<string, LastReport>
+  /** The cluster's network keys, active key first. members.ts derives its bearer tokens from them. */
   keys: readonly string[]
-  /** PEM: by which replicas are known on encrypted connections, the newest first. */
+  /** Pinned PEM certificates for TLS connections to the replicas, newest first. */
   certificates: readonly string[]
-  /** Why the last step could not be done; '' : it was. */
+  /** Error message of the last step, or '' if it succeeded. */
   failure: string
-  /** Nodes and Pod Security, as they were when multicast was decided about last. */
+  /** Cached nodes and Pod Security level for the multicast decision. */
   ground: {
     readonly nodes: readonly KubeObject[] | null
     readonly podSecurity: string
     readonly atMs: number
   } | null
-  /** For which specification and leader the settings were looked at last, and when. */
+  /** The generation, leader and term for which the settings were last synced, and the time of that sync. */
   settingsKept: { readonly of: string; readonly atMs: number }
 }
 
-/** Pods of the replicas, as the cache shows them. */
+/** Returns a cluster's replica pods from the cache. */
 export const replicasOf = (
   api: Pick<Api, 'list'>,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
@@ -64,10 +63,10 @@ export const clusterKey = (namespace: string, name: string): string => `${namesp
 export const memoryOf = (
   world: Pick<World, 'memories'>,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
-): Memory => {
+): ClusterMemory => {
   const key = clusterKey(metadata.namespace, metadata.name)
   const memory = world.memories.get(key) ?? {
-    written: newWritten(),
+    written: newWriteTracker(),
     heard: new Map(),
     keys: [],
     certificates: [],

@@ -1,6 +1,6 @@
-// The face of the core, one line of why per call. Views (entry data, message bytes, contexts, descriptors)
-// point into the core's memory: they are valid until the next call into the same instance, whichever group
-// that is about. Copy what must live longer.
+// Public API of the Raft core. Returned byte arrays (entry data, message bytes, contexts, descriptors) are
+// views of the WebAssembly memory. They are valid only until the next call into the same instance, for any
+// group. Copy them to keep them longer.
 import type {
   ConfChange,
   ConfState,
@@ -15,79 +15,95 @@ import type {
 import type { WasmModule } from './webassembly.ts'
 
 export type CoreOptions = {
-  /** [0, 1). Default: the platform's secure generator. With a seeded one, runs repeat. */
+  /**
+   * Returns a random number in [0, 1). Defaults to the platform's secure generator. A seeded generator makes
+   * runs reproducible.
+   */
   readonly random?: () => number
-  /** Milliseconds, never going back; only the garbage collector looks at them. Default: `performance.now`. */
+  /** Monotonic clock in milliseconds, used only by Go's garbage collector. Defaults to `performance.now`. */
   readonly now?: () => number
   /**
-   * Heap at which Go collects its garbage. Default 64 MiB; give about four times the sum of all `keepBytes`.
+   * Heap size at which Go runs its garbage collector. Defaults to 64 MiB. Use about four times the sum of
+   * `keepBytes` over all groups.
    */
   readonly memoryLimitBytes?: number
-  /** Memory taken at once, because growing it later costs the host full collections. Default: the limit. */
+  /**
+   * Bytes to allocate at startup, because growing the memory later triggers full garbage collections in the
+   * host. Defaults to `memoryLimitBytes`.
+   */
   readonly reserveBytes?: number
   /**
-   * Makes the reserved memory resident at once, so that a process does not seem to grow under load. Default
+   * If true, pre-faults the reserved memory so that the resident set does not grow under load. Defaults to
    * false.
    */
   readonly touch?: boolean
-  /** From `compileCore`, to share one compilation among threads. */
+  /** Module from `compileCore`, so that threads can share one compilation. */
   readonly module?: WasmModule
 }
 
 export type Core = {
-  /** Starts a group and returns its handle, which is never used again. Throws RaftError `bad-config`. */
+  /**
+   * Creates a Raft group and returns its handle. Handles are never reused. Throws a RaftError with code
+   * `bad-config` if the options are invalid.
+   */
   readonly create: (options: GroupOptions) => number
   readonly destroy: (handle: number) => void
-  /** One unit of time has passed. */
+  /** Advances the group's logical clock by one tick. */
   readonly tick: (handle: number) => void
-  /** Starts an election now (with a pre-vote). Does nothing on a leader, a learner or a non-member. */
+  /** Starts an election, beginning with a pre-vote. Has no effect on a leader, a learner or a non-member. */
   readonly campaign: (handle: number) => Result
 
-  /** Appends `data` to the log, if this node leads; else `proposal-dropped`. Copied. */
+  /** Appends a copy of `data` to the log. Fails with `proposal-dropped` if this node is not the leader. */
   readonly propose: (handle: number, data: Uint8Array) => Result
   /**
-   * Proposes to change who is a member. `bad-config`: it could not be applied; `proposal-dropped`: not
-   * leading, or an earlier change is not applied yet. No steps and transition `auto`: leave a joint
-   * configuration.
+   * Proposes a configuration change. A change with no steps and transition `auto` leaves a joint
+   * configuration. Fails with `bad-config` if the change could not be applied, and with `proposal-dropped` if
+   * this node is not the leader or an earlier change is still unapplied.
    */
   readonly proposeConfChange: (handle: number, change: ConfChange) => Result
   /**
-   * Puts a committed configuration change into force and returns who is a member now. To be called while its
-   * Ready is applied, by every member alike; a change that all members reject by their own rules is just not
-   * applied.
+   * Applies a committed configuration change and returns the new configuration. Every member must call it
+   * while applying the Ready that contains the entry. The application may reject a change by skipping this
+   * call, provided that all members do so.
    */
   readonly applyConfChange: (handle: number, entry: Entry) => ConfState
   /**
-   * Takes a message of another member: raftpb.Message as protobuf. `bad-message`: no member can have sent it.
+   * Delivers a protobuf-encoded raftpb.Message from another member. Fails with `bad-message` if no member
+   * could have sent it.
    */
   readonly step: (handle: number, message: Uint8Array) => Result
 
   /**
-   * What is to be done now, or null: nothing, or an earlier Ready waits for `advance`. With `keepMessages`
-   * messages are not encoded but kept as objects by slot number, for `stepSlot`: faster between groups of one
-   * instance.
+   * Returns the pending work, or null if there is none or the previous Ready still awaits `advance`. With
+   * `keepMessages`, messages are not encoded but stay in numbered slots for `stepSlot`, which is faster
+   * between groups of the same instance.
    */
   readonly ready: (handle: number, keepMessages?: boolean) => Ready | null
   readonly hasReady: (handle: number) => boolean
-  /** The Ready is persisted, sent and applied. Does nothing when there is none. */
+  /**
+   * Reports that the last Ready has been persisted, sent and applied. Has no effect if none is outstanding.
+   */
   readonly advance: (handle: number) => void
   /**
-   * Delivers a kept message to a group of this instance. The slot stays, so that it can be delivered twice.
+   * Delivers the message in `slot` to a group of this instance. The slot stays allocated, so the message can
+   * be delivered again.
    */
   readonly stepSlot: (handle: number, slot: number) => Result
   readonly releaseSlot: (slot: number) => void
-  /** The kept message as `step` would take it. */
+  /** Returns the message in `slot`, encoded as `step` expects it. */
   readonly slotBytes: (slot: number) => Uint8Array
 
   /**
-   * Gives up the entries up to `index`: afterwards they may be deleted from disk. Whoever still needs them is
-   * sent the snapshot. `compacted`: already given up; `unavailable`: not applied yet.
+   * Discards the log entries up to `index`, which may then be deleted from disk. A follower that still needs
+   * them is sent the snapshot. Fails with `compacted` if they are already discarded, and with `unavailable`
+   * if `index` is not applied yet.
    */
   readonly compact: (handle: number, index: number) => Result
   /**
-   * Says that a snapshot of the state as of `index` can be had. Laggards are sent the descriptor, never the
-   * bytes. `confState`: who was a member as of `index`. `snapshot-out-of-date`: there is a newer one;
-   * `unavailable`: not applied yet; `compacted`: the log begins later.
+   * Records that a snapshot of the state at `index` is available. `confState` is the configuration at
+   * `index`. Lagging followers are sent only `descriptor`, never the snapshot's contents. Fails with
+   * `snapshot-out-of-date` if a newer snapshot exists, `unavailable` if `index` is not applied yet, and
+   * `compacted` if the log starts after `index`.
    */
   readonly createSnapshot: (
     handle: number,
@@ -97,32 +113,40 @@ export type Core = {
   ) => Result
 
   /**
-   * Asks for leadership to move; watch `status`. Proposals are dropped meanwhile, at most an election
-   * timeout.
+   * Starts a leadership transfer. Poll `status` for the result. Proposals are dropped during the transfer,
+   * for at most one election timeout.
    */
   readonly transferLeadership: (handle: number, to: number) => void
-  /** A follower stops believing in its leader, so that it may vote at once. */
+  /** Makes a follower forget its leader, so that it can grant votes immediately. */
   readonly forgetLeader: (handle: number) => void
   /**
-   * Asks up to where the state must be applied before a read is linearizable. The answer comes as a read
-   * state with the same context; none comes without a leader, so ask again after a time.
+   * Requests the index up to which the state must be applied for a linearizable read. The result arrives in a
+   * Ready as a read state with the same context. Without a leader no result arrives, so retry after a
+   * timeout.
    */
   readonly readIndex: (handle: number, context: Uint8Array) => void
-  /** Messages to this member are being lost: probe it instead of streaming. */
+  /**
+   * Reports that messages to member `id` are being lost. The leader then probes it instead of streaming
+   * entries.
+   */
   readonly reportUnreachable: (handle: number, id: number) => void
-  /** Must be called for each MsgSnap, whatever came of it: until then that member gets no entries. */
+  /**
+   * Reports the outcome of a MsgSnap. Must be called for each one, because the member gets no entries until
+   * then.
+   */
   readonly reportSnapshot: (handle: number, id: number, ok: boolean) => void
 
   readonly status: (handle: number) => Status
-  /** The members as the leader sees them, by id; empty on anyone else. */
+  /** Returns the replication progress of each member, ordered by ID. Empty unless this node is the leader. */
   readonly progress: (handle: number) => Progress[]
   readonly confState: (handle: number) => ConfState
 
   readonly memory: () => Memory
-  /** Bytes of linear memory. */
+  /** Returns the size of the linear memory in bytes. */
   readonly size: () => number
   /**
-   * Runs proposals through a throw-away group, so that the first real ones meet compiled code. Default 1000.
+   * Runs `proposals` (default 1000) through a temporary group, so that the code is compiled before the first
+   * real proposal.
    */
   readonly warmUp: (proposals?: number) => void
 }

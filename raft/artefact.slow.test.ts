@@ -1,5 +1,5 @@
-// The committed core is what its sources give: built again where that very Go is at hand, and compared byte
-// by byte.
+// Rebuilds the WebAssembly module and compares it byte for byte with the committed one. Requires the exact Go
+// version in go.mod.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { fileURLToPath } from 'node:url'
 import { coreBytes } from './artefact.ts'
 
 const folder = fileURLToPath(new URL('./core/', import.meta.url))
-const wanted = `go${/^go (\S+)$/m.exec(readFileSync(join(folder, 'go.mod'), 'utf8'))![1]}`
+const requiredGoVersion = `go${/^go (\S+)$/m.exec(readFileSync(join(folder, 'go.mod'), 'utf8'))![1]}`
 
 const go = (args: string[]): string =>
   execFileSync('go', args, {
@@ -20,15 +20,15 @@ const go = (args: string[]): string =>
     env: { ...process.env, GOTOOLCHAIN: 'local' },
   })
 
-/** Why this machine cannot build the core, or false. */
-const unable = (): string | false => {
+/** Returns the reason why this machine cannot build the core, or false if it can. */
+const skipReason = (): string | false => {
   let version: string
   try {
     version = go(['env', 'GOVERSION']).trim()
   } catch {
     return 'no Go here, or not the one of go.mod'
   }
-  if (version !== wanted) return `Go is ${version}, the core is built with ${wanted}`
+  if (version !== requiredGoVersion) return `Go is ${version}, the core is built with ${requiredGoVersion}`
   try {
     go(['mod', 'download'])
   } catch {
@@ -37,9 +37,9 @@ const unable = (): string | false => {
   return false
 }
 
-const skip = unable()
+const skip = skipReason()
 
-test('the committed core is built from these sources', { skip }, () => {
+test('the committed WebAssembly module matches a fresh build', { skip }, () => {
   const out = mkdtempSync(join(tmpdir(), 'core-'))
   try {
     const file = join(out, 'raft.wasm')
@@ -55,6 +55,6 @@ test('the committed core is built from these sources', { skip }, () => {
   }
 })
 
-test('its storage passes its own tests', { skip }, () => {
+test('the Go tests of the core pass', { skip }, () => {
   assert.match(go(['test', './...']), /^ok/)
 })

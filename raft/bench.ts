@@ -1,6 +1,7 @@
-// Prints how fast the core is and what its memory does, as ratios to the first row of the same run. Three
-// members in one instance, pumped without I/O, so this is the price of Raft itself and of the way in and out
-// of it. Usage: node raft/bench.ts [seconds per row]
+// Benchmarks the core's throughput and memory use, with throughput also given relative to the first row.
+// Three members run in one instance without I/O, so this measures only Raft and the WebAssembly boundary.
+//
+// Usage: node raft/bench.ts [seconds per row]
 import { type Core, type CoreOptions, loadCore } from './core.ts'
 import type { GroupOptions } from './types.ts'
 
@@ -48,10 +49,10 @@ const member = (id: number, keepBytes: number): GroupOptions => ({
   keepBytes,
 })
 
-type Parcel = { readonly to: number; readonly slot: number; readonly data: Uint8Array }
+type Envelope = { readonly to: number; readonly slot: number; readonly data: Uint8Array }
 
-/** Lets the members work until they are quiet; `deaf` neither hears nor speaks. */
-const pump = (core: Core, handles: readonly number[], slots: boolean, deaf: number): void => {
+/** Delivers messages until no member has work left. Drops all messages to and from the `isolated` member. */
+const pump = (core: Core, handles: readonly number[], slots: boolean, isolated: number): void => {
   for (let busy = true; busy; ) {
     busy = false
     for (let i = 0; i < handles.length; i++) {
@@ -59,18 +60,18 @@ const pump = (core: Core, handles: readonly number[], slots: boolean, deaf: numb
       const r = core.ready(handle, slots)
       if (r === null) continue
       busy = true
-      const parcels: Parcel[] = r.messages.map((m) => ({
+      const envelopes: Envelope[] = r.messages.map((m) => ({
         to: m.to,
         slot: m.slot,
         data: slots ? none : m.data.slice(),
       }))
       core.advance(handle)
-      for (const p of parcels) {
-        const heard = p.to !== deaf && i + 1 !== deaf
+      for (const p of envelopes) {
+        const delivered = p.to !== isolated && i + 1 !== isolated
         if (slots) {
-          if (heard) core.stepSlot(handles[p.to - 1]!, p.slot)
+          if (delivered) core.stepSlot(handles[p.to - 1]!, p.slot)
           core.releaseSlot(p.slot)
-        } else if (heard) core.step(handles[p.to - 1]!, p.data)
+        } else if (delivered) core.step(handles[p.to - 1]!, p.data)
       }
     }
   }
@@ -85,10 +86,10 @@ const measure = async (
   core.campaign(handles[0]!)
   pump(core, handles, slots, 0)
   const data = new Uint8Array(row.bytes).fill(7)
-  const deaf = row.deaf === true ? 3 : 0
+  const isolated = row.deaf === true ? 3 : 0
   const round = (): void => {
     for (let k = 0; k < row.batch; k++) core.propose(handles[0]!, data)
-    pump(core, handles, slots, deaf)
+    pump(core, handles, slots, isolated)
   }
   for (let k = 0; k < 500; k++) round()
   const first = core.memory()
@@ -99,7 +100,6 @@ const measure = async (
   while (last - start < SECONDS * 1000) {
     round()
     entries += row.batch
-    // Time passes for the leader only: enough to keep it probing, too little to end its term.
     const now = performance.now()
     longest = Math.max(longest, now - last)
     last = now
@@ -111,10 +111,13 @@ const measure = async (
 
 const TICKS = 2000
 
-/** One simulated run: three members, delays of 1-3 ticks, 5 % loss, a proposal every third tick. */
+/**
+ * Simulates three members with delays of 1-3 ticks, 5 % loss and a proposal every third tick. Returns the
+ * number of entries applied.
+ */
 const simulate = (core: Core, random: () => number, slots: boolean): number => {
   const handles = [1, 2, 3].map((id) => core.create(member(id, MIB)))
-  let waiting: (Parcel & { readonly due: number })[] = []
+  let waiting: (Envelope & { readonly due: number })[] = []
   let applied = 0
   for (let t = 0; t < TICKS; t++) {
     for (const h of handles) core.tick(h)

@@ -1,4 +1,5 @@
-// The core as its callers meet it: text cases (testdata/), replay, many groups, refusals, panics, memory.
+// Tests the core's public API: data-driven cases (testdata/), determinism, multiple groups, invalid input,
+// panics and memory use.
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { test } from 'node:test'
@@ -12,7 +13,7 @@ import { makeCluster } from './sim/cluster.ts'
 const testdata = new URL('./testdata/', import.meta.url)
 
 for (const file of readdirSync(testdata)) {
-  test(`cases of ${file}`, async () => {
+  test(`data-driven cases in ${file}`, async () => {
     const cluster = await makeCluster(1)
     await runCases(new URL(file, testdata), cluster.run)
   })
@@ -39,9 +40,13 @@ const group = (id: number, voters: number[], more: Partial<GroupOptions> = {}): 
   ...more,
 })
 
-const small = (random: () => number = Math.random): Promise<Core> => loadCore({ random, reserveBytes: 0 })
+const loadSmallCore = (random: () => number = Math.random): Promise<Core> =>
+  loadCore({ random, reserveBytes: 0 })
 
-/** Lets groups of one instance talk until they are quiet. What is committed goes to `apply`. */
+/**
+ * Delivers messages between groups of one instance until none has work left. Passes committed entries to
+ * `apply`.
+ */
 const pump = (
   core: Core,
   handles: readonly number[],
@@ -68,10 +73,13 @@ const pump = (
   }
 }
 
-/** A run of three members with ticks, proposals and loss, drawn from a seed: what each applied. */
-const story = async (seed: number, slots: boolean): Promise<string[]> => {
-  const chance = new Random(seed)
-  const core = await small(() => chance.unit())
+/**
+ * Runs three members with ticks and proposals, using a seeded generator. Returns the entries that each member
+ * applied.
+ */
+const runSeeded = async (seed: number, slots: boolean): Promise<string[]> => {
+  const rng = new Random(seed)
+  const core = await loadSmallCore(() => rng.unit())
   const handles = [1, 2, 3].map((id) => core.create(group(id, [1, 2, 3])))
   const applied: string[] = []
   for (let t = 0; t < 200; t++) {
@@ -82,16 +90,16 @@ const story = async (seed: number, slots: boolean): Promise<string[]> => {
   return applied
 }
 
-test('a seed replays a run, whether messages are bytes or kept objects; another seed differs', async () => {
-  const first = await story(7, false)
+test('runs are deterministic per seed, with encoded messages and with slots', async () => {
+  const first = await runSeeded(7, false)
   assert.ok(first.length > 300, `${first.length} applied`)
-  assert.deepEqual(await story(7, false), first)
-  assert.deepEqual(await story(7, true), first)
-  assert.notDeepEqual(await story(8, false), first)
+  assert.deepEqual(await runSeeded(7, false), first)
+  assert.deepEqual(await runSeeded(7, true), first)
+  assert.notDeepEqual(await runSeeded(8, false), first)
 })
 
-test('many groups live in one instance without hearing of each other', async () => {
-  const core = await small()
+test('groups in one instance are isolated from each other', async () => {
+  const core = await loadSmallCore()
   const clusters = Array.from({ length: 100 }, () => [1, 2, 3].map((id) => core.create(group(id, [1, 2, 3]))))
   clusters.forEach((handles, i) => {
     core.campaign(handles[i % 3]!)
@@ -114,8 +122,8 @@ test('many groups live in one instance without hearing of each other', async () 
   )
 })
 
-test('a call that cannot be made throws and harms nobody', async () => {
-  const core = await small()
+test('an invalid call throws RaftError and leaves the instance usable', async () => {
+  const core = await loadSmallCore()
   const h = core.create(group(1, [1]))
   const bad: [Partial<GroupOptions>, RegExp][] = [
     [{ id: 0 }, /id must be/],
@@ -152,12 +160,12 @@ test('a call that cannot be made throws and harms nobody', async () => {
   assert.equal(core.propose(core.create(group(1, [1])), none).ok, false)
 })
 
-test('whatever bytes are stepped, the group refuses or goes on', async () => {
-  const core = await small()
+test('step accepts or rejects arbitrary bytes without panicking', async () => {
+  const core = await loadSmallCore()
   const h = core.create(group(1, [1, 2, 3]))
   const varint = fc.integer({ min: 0, max: 127 })
-  // Fields of raftpb.Message with small numbers, so that many parse; commit (8) is left out: a commit beyond
-  // the log is no garbage but the sign of a lost disk, which must not be survived.
+  // Fields of raftpb.Message with small values, so that many messages parse. The commit field (8) is omitted:
+  // a commit index beyond the log indicates a lost disk and must cause a panic.
   const field = fc.tuple(fc.constantFrom(1, 2, 3, 4, 5, 6, 10, 11, 13), varint).map(([f, v]) => [f * 8, v])
   const entry = fc.array(
     fc.tuple(fc.constantFrom(1, 2, 3), varint).map(([f, v]) => [f * 8, v]),
@@ -184,8 +192,8 @@ test('whatever bytes are stepped, the group refuses or goes on', async () => {
   assert.equal(huge.ok ? '' : huge.code, 'bad-message')
 })
 
-test('a kept message can be delivered again after it was forwarded', async () => {
-  const core = await small()
+test('a message in a slot can be delivered again after it was forwarded', async () => {
+  const core = await loadSmallCore()
   const handles = [1, 2, 3].map((id) => core.create(group(id, [1, 2, 3])))
   const [one, two] = handles as [number, number]
   core.campaign(one)
@@ -208,11 +216,11 @@ test('a kept message can be delivered again after it was forwarded', async () =>
   core.releaseSlot(slot)
 })
 
-test('a panic ends the instance: every later call throws the same, about any group', async () => {
-  const core = await small()
+test('after a panic, every call on any group throws the same error', async () => {
+  const core = await loadSmallCore()
   const other = core.create(group(1, [1]))
   const h = core.create(group(1, [1, 2], { snapshot: null, applied: 0 }))
-  const heartbeat = Uint8Array.of(8, 8, 16, 1, 24, 2, 32, 1, 64, 9) // from 2: 9 is committed
+  const heartbeat = Uint8Array.of(8, 8, 16, 1, 24, 2, 32, 1, 64, 9) // MsgHeartbeat from 2, commit 9
   const panic = (call: () => unknown): RaftPanic => {
     try {
       call()
@@ -229,8 +237,8 @@ test('a panic ends the instance: every later call throws the same, about any gro
   }
 })
 
-test('an error in readEntries ends the instance and is told as the cause', async () => {
-  const core = await small()
+test('an error thrown by readEntries becomes the cause of a RaftPanic', async () => {
+  const core = await loadSmallCore()
   const cause = new Error('disk on fire')
   const entries = [{ index: 3, term: 1, type: 0, data: none }]
   const readEntries = (): never => {
@@ -245,8 +253,8 @@ test('an error in readEntries ends the instance and is told as the cause', async
   assert.throws(() => core.tick(h), RaftPanic)
 })
 
-test('entry data is aligned to words, however odd its neighbours', async () => {
-  const core = await small()
+test('entry data is 4-byte aligned regardless of the lengths of adjacent entries', async () => {
+  const core = await loadSmallCore()
   const handles = [1, 2].map((id) => core.create(group(id, [1, 2])))
   core.campaign(handles[0]!)
   pump(core, handles, false)
@@ -267,7 +275,7 @@ test('entry data is aligned to words, however odd its neighbours', async () => {
   assert.equal(seen.length, 40)
 })
 
-test('memory stays bounded while the log grows without end', async () => {
+test('memory stays bounded while the log keeps growing', async () => {
   const core = await loadCore({ memoryLimitBytes: 32 << 20 })
   const handles = [1, 2, 3].map((id) => core.create(group(id, [1, 2, 3], { keepBytes: 1 << 20 })))
   core.campaign(handles[0]!)
@@ -278,14 +286,14 @@ test('memory stays bounded while the log grows without end', async () => {
     if (n % 16 === 0) pump(core, handles, false)
   }
   const memory = core.memory()
-  const most = 64 << 20
-  assert.ok(memory.allocatedInTotal > 4 * most, 'too little was allocated to tell')
+  const maxBytes = 64 << 20
+  assert.ok(memory.allocatedInTotal > 4 * maxBytes, 'too little was allocated to tell')
   assert.ok(memory.heap < 40 << 20, `${memory.heap} bytes of heap`)
-  assert.ok(memory.linear < most, `${memory.linear} bytes`)
+  assert.ok(memory.linear < maxBytes, `${memory.linear} bytes`)
 })
 
-test('a warmed-up instance is as good as new', async () => {
-  const core = await small()
+test('an instance works normally after warmUp', async () => {
+  const core = await loadSmallCore()
   core.warmUp(50)
   const h = core.create(group(1, [1]))
   core.campaign(h)

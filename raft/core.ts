@@ -1,6 +1,6 @@
-// etcd's Raft core (go.etcd.io/raft/v3, RawNode) for JavaScript: messages in, Ready out, many groups in one
-// instance. It decides; the caller owns disk, network and clock. It refuses to do I/O, and after a panic it
-// refuses everything.
+// JavaScript binding for etcd's Raft library (go.etcd.io/raft/v3, RawNode). One instance hosts many groups,
+// each of which consumes messages and produces Ready batches. The core does no I/O: the caller provides
+// storage, network and clock. After a panic, every call throws.
 import type { Core, CoreOptions } from './api.ts'
 import { compileCore } from './artefact.ts'
 import { RaftError } from './errors.ts'
@@ -25,42 +25,40 @@ export type * from './types.ts'
 export { ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL } from './types.ts'
 
 /**
- * Proposals above this are dropped, messages above it refused: an entry has to fit a frame and the memory.
+ * Maximum size of a proposal or message, because an entry must fit in a frame and in memory. Larger proposals
+ * are dropped and larger messages are rejected.
  */
 export const MAX_INPUT_BYTES = 64 * 1024 * 1024
 const DEFAULT_MEMORY_LIMIT_BYTES = 64 * 1024 * 1024
 const ROLES: readonly Role[] = ['follower', 'candidate', 'leader', 'pre-candidate']
 const OK: Result = { ok: true }
 
-/** Starts an instance. Takes some 50 ms the first time in a thread. */
+/** Creates an instance. The first call in a thread takes about 50 ms. */
 export const loadCore = async (options: CoreOptions = {}): Promise<Core> => {
   const instance = startInstance(options.module ?? (await compileCore()), {
     random: options.random ?? secureRandom(),
     now: options.now ?? ((): number => performance.now()),
   })
   const limit = options.memoryLimitBytes ?? DEFAULT_MEMORY_LIMIT_BYTES
-  // No growth rule (-1), only the limit: the rule would let the memory double, and growing is what hurts the
-  // host.
+  // Collect only at the memory limit, with GOGC off (-1). GOGC would let the memory double, and growing the
+  // memory is expensive for the host.
   instance.call('collect_by', -1, limit)
   instance.call('reserve', options.reserveBytes ?? limit)
-  if (options.touch === true) touch(instance.linear().buffer)
-  const wire = connect(instance)
+  if (options.touch === true) prefault(instance.linear().buffer)
+  const binding = connect(instance)
   const core: Core = {
-    ...groupCalls(wire),
-    ...logCalls(wire),
-    ...readyCalls(wire),
-    ...leaderCalls(wire),
-    ...statusCalls(wire),
+    ...groupCalls(binding),
+    ...logCalls(binding),
+    ...readyCalls(binding),
+    ...leaderCalls(binding),
+    ...statusCalls(binding),
     warmUp: (proposals = 1000) => warmUp(core, proposals),
   }
   return core
 }
 
-/**
- * Writes a byte of every page back to itself: from then on the memory is the process's, and does not seem to
- * grow.
- */
-const touch = (memory: ArrayBuffer): void => {
+/** Writes to every page without changing it, so that the whole memory becomes resident now. */
+const prefault = (memory: ArrayBuffer): void => {
   const bytes = new Uint8Array(memory)
   for (let at = 0; at < bytes.length; at += 4096) Atomics.or(bytes, at, 0)
 }
@@ -77,21 +75,24 @@ const secureRandom = (): (() => number) => {
   }
 }
 
-/** How bytes and refusals get over; shared by all calls below. */
-type Wire = Instance & {
+/** An instance with the marshaling and error helpers that the calls below share. */
+type Binding = Instance & {
   readonly alive: Set<number>
-  /** Throws for a handle that is not in use: the core itself would panic. */
+  /** Returns `handle`, or throws if no group has it. The Go code would panic on an unknown handle. */
   readonly known: (handle: number) => number
   readonly result: (code: number) => Result
   readonly failure: () => string
-  readonly give: (room: 'input' | 'fresh', data: Uint8Array) => void
+  readonly give: (area: 'input' | 'fresh', data: Uint8Array) => void
   readonly giveWritten: (write: (w: Writer) => void) => void
-  /** Where the last answer lies. Asked before the memory is looked at: calls may move it. */
+  /**
+   * Returns the address of the last call's output. Call it before `linear()`, because any call may grow the
+   * memory.
+   */
   readonly output: () => number
   readonly fixed: (k: number) => number
 }
 
-const connect = (instance: Instance): Wire => {
+const connect = (instance: Instance): Binding => {
   const { call, linear } = instance
   const alive = new Set<number>()
   const numbersAt = call('output_numbers') >>> 0
@@ -101,8 +102,8 @@ const connect = (instance: Instance): Wire => {
     const at = output()
     return new TextDecoder().decode(linear().bytes.subarray(at, at + n))
   }
-  const give = (room: 'input' | 'fresh', data: Uint8Array): void => {
-    const at = call(room, data.length) >>> 0
+  const give = (area: 'input' | 'fresh', data: Uint8Array): void => {
+    const at = call(area, data.length) >>> 0
     linear().bytes.set(data, at)
   }
   return {
@@ -125,12 +126,13 @@ const connect = (instance: Instance): Wire => {
   }
 }
 
-const groupCalls = ({ call, known, result, giveWritten, alive, readers, failure }: Wire) => {
+const groupCalls = ({ call, known, result, giveWritten, alive, readers, failure }: Binding) => {
   let last = 0
   return {
     create: (options) => {
       giveWritten((w) => putOptions(w, options))
-      // The core may want old entries before it has told the handle: handles count up from 1.
+      // The core may read old entries before it returns the handle. Handles count up from 1, so the next one
+      // is known.
       if (options.readEntries !== undefined) readers.set(last + 1, options.readEntries)
       const handle = call('create')
       if (handle === 0) {
@@ -155,7 +157,7 @@ const tooLarge = (code: RaftErrorCode, data: Uint8Array): Result => {
   return { ok: false, code, message: `${data.length} bytes are more than ${MAX_INPUT_BYTES}` }
 }
 
-const logCalls = ({ call, known, result, give, giveWritten, output, linear }: Wire) =>
+const logCalls = ({ call, known, result, give, giveWritten, output, linear }: Binding) =>
   ({
     propose: (handle, data) => {
       if (data.length > MAX_INPUT_BYTES) return tooLarge('proposal-dropped', data)
@@ -172,10 +174,10 @@ const logCalls = ({ call, known, result, give, giveWritten, output, linear }: Wi
       if (entry.type === 0)
         throw new RaftError('bad-message', `entry ${entry.index} changes no configuration`)
       known(handle)
-      // The data may be a view of the very memory it is copied to.
+      // Copy first: the data may be a view of the memory that it is written to.
       give('input', entry.data.slice())
-      const refused = result(call('apply_conf_change', handle, entry.type, entry.index))
-      if (!refused.ok) throw new RaftError(refused.code, refused.message)
+      const outcome = result(call('apply_conf_change', handle, entry.type, entry.index))
+      if (!outcome.ok) throw new RaftError(outcome.code, outcome.message)
       const at = output()
       return readConfState(linear(), at)
     },
@@ -193,7 +195,7 @@ const logCalls = ({ call, known, result, give, giveWritten, output, linear }: Wi
     },
   }) satisfies Partial<Core>
 
-const readyCalls = ({ call, known, result, output, linear }: Wire) =>
+const readyCalls = ({ call, known, result, output, linear }: Binding) =>
   ({
     ready: (handle, keepMessages = false) => {
       if (call('ready', known(handle), keepMessages ? 1 : 0) === 0) return null
@@ -211,7 +213,7 @@ const readyCalls = ({ call, known, result, output, linear }: Wire) =>
     },
   }) satisfies Partial<Core>
 
-const leaderCalls = ({ call, known, give }: Wire) =>
+const leaderCalls = ({ call, known, give }: Binding) =>
   ({
     transferLeadership: (handle, to) => void call('transfer_leadership', known(handle), to),
     forgetLeader: (handle) => void call('forget_leader', known(handle)),
@@ -224,7 +226,7 @@ const leaderCalls = ({ call, known, give }: Wire) =>
     reportSnapshot: (handle, id, ok) => void call('report_snapshot', known(handle), id, ok ? 1 : 0),
   }) satisfies Partial<Core>
 
-const statusCalls = ({ call, known, output, linear, fixed }: Wire) => {
+const statusCalls = ({ call, known, output, linear, fixed }: Binding) => {
   const size = (): number => linear().buffer.byteLength
   return {
     status: (handle) => {

@@ -1,7 +1,7 @@
-// What the core throws. Expected refusals are values (`Result`), never these.
+// Errors thrown by the core. Expected failures are returned as a `Result` instead.
 import type { RaftErrorCode } from './types.ts'
 
-/** A call that cannot be made: bad options, an unknown handle, an entry that is no configuration change. */
+/** An invalid call, such as bad options, an unknown handle or an entry that is not a configuration change. */
 export class RaftError extends Error {
   override readonly name = 'RaftError'
   readonly code: RaftErrorCode
@@ -12,12 +12,12 @@ export class RaftError extends Error {
 }
 
 /**
- * The core found its own state impossible, or `readEntries` threw. Nothing of the instance can be trusted any
- * more: this call and every later one throws the same error, and nothing of an unfinished Ready may be used.
+ * Thrown when the core detects an invariant violation or `readEntries` throws. The instance is then unusable:
+ * every later call throws the same error, and any outstanding Ready must be discarded.
  */
 export class RaftPanic extends Error {
   override readonly name = 'RaftPanic'
-  /** What the Go runtime printed: the message and the stack. */
+  /** The panic message and stack trace printed by the Go runtime. */
   readonly trace: string
   constructor(message: string, trace: string, options?: ErrorOptions) {
     super(message, options)

@@ -1,32 +1,32 @@
-// One running WebAssembly instance: calls into it, its memory, the imports it needs, and what becomes of it
-// when it panics. It knows nothing of Raft.
+// Wraps one WebAssembly instance: exported calls, linear memory, imports and panic handling. Contains no Raft
+// logic.
 import { RaftPanic } from './errors.ts'
 import { type Linear, makeWriter, putEntries, type Writer } from './layout.ts'
 import type { ReadEntries } from './types.ts'
-import { type Exit, makeWasi, type World } from './wasi.ts'
+import { type Exit, makeWasi, type WasiEnvironment } from './wasi.ts'
 import { type WasmFunction, type WasmMemory, type WasmModule, webAssembly } from './webassembly.ts'
 
 export type Instance = {
-  /** Calls an export; throws `RaftPanic`, the same one for ever after the first. */
+  /** Calls an exported function. After a panic, this and every later call throws the same `RaftPanic`. */
   readonly call: (name: string, a?: number, b?: number, c?: number) => number
-  /** Views on the memory as it is now: growing it detaches the older ones. */
+  /** Returns views of the current linear memory. Growing the memory detaches earlier views. */
   readonly linear: () => Linear
-  /** By handle: who brings old entries back. */
+  /** The `readEntries` callback of each group, by handle. */
   readonly readers: Map<number, ReadEntries>
 }
 
 const MODULE_WASI = 'wasi_snapshot_preview1'
-/** A call made by the host while the core is waiting for old entries: its stack would be torn. */
+/** Error message for a reentrant call from `readEntries`, which would corrupt the Go stack. */
 const REENTERED = 'readEntries must not call the core'
 
-export const startInstance = (module: WasmModule, world: World): Instance => {
+export const startInstance = (module: WasmModule, world: WasiEnvironment): Instance => {
   const needed = webAssembly.Module.imports(module).filter((i) => i.module === MODULE_WASI)
   const wasi = makeWasi(
     world,
     needed.map((i) => i.name),
   )
   const readers: Instance['readers'] = new Map()
-  const read_entries = makeReading(readers, () => linear())
+  const read_entries = makeReadEntriesImport(readers, () => linear())
   const wasm = new webAssembly.Instance(module, { [MODULE_WASI]: wasi.imports, skep: { read_entries } })
   const exports = wasm.exports as Record<string, WasmFunction>
   const linearMemory = (wasm.exports as { memory: WasmMemory }).memory
@@ -64,16 +64,19 @@ const viewsOf = (buffer: ArrayBuffer): Linear => ({
 })
 
 const describePanic = (thrown: unknown, printed: string): RaftPanic => {
-  // Go prints "panic: text", possibly more panics, then an empty line and the stack; then it traps or exits.
-  const said = /(?:panic|fatal error): ([\s\S]*?)(?:\n\n|\n?$)/.exec(printed)?.[1]
-  if (said !== undefined) return new RaftPanic(said, printed)
+  // Go prints "panic: text", possibly further panics, an empty line and the stack. Then it traps or exits.
+  const panicMessage = /(?:panic|fatal error): ([\s\S]*?)(?:\n\n|\n?$)/.exec(printed)?.[1]
+  if (panicMessage !== undefined) return new RaftPanic(panicMessage, printed)
   const isExit = typeof thrown === 'object' && thrown !== null && 'exitCode' in thrown
   const text = isExit ? `exit code ${(thrown as Exit).exitCode}` : String(thrown)
   return new RaftPanic(`the Raft core was interrupted: ${text}`, printed, { cause: thrown })
 }
 
-/** The import that brings old entries back: bytes written, 0 if they are gone, or minus the bytes needed. */
-const makeReading = (readers: Instance['readers'], linear: () => Linear): WasmFunction => {
+/**
+ * Creates the `read_entries` import. It returns the number of bytes written, 0 if the entries are gone, or
+ * the negated required size if the buffer is too small.
+ */
+const makeReadEntriesImport = (readers: Instance['readers'], linear: () => Linear): WasmFunction => {
   let waiting: Writer | null = null
   return (handle, from, to, maxBytes, at, size) => {
     if (waiting === null) {

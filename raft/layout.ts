@@ -1,6 +1,6 @@
-// The byte layouts between core.ts and core/*.go. All numbers are little-endian float64 (safe integers)
-// unless called words (uint32); byte strings are a length number and the bytes, padded to 8. It knows no
-// WebAssembly.
+// Encodes and decodes the byte layouts shared by core.ts and core/*.go. Numbers are little-endian float64
+// (safe integers), except for "words", which are uint32. A byte string is its length followed by the bytes,
+// padded to a multiple of 8.
 import type {
   ConfChange,
   ConfState,
@@ -15,9 +15,9 @@ import type {
   Snapshot,
 } from './types.ts'
 
-/** By the numbers of core/main.go; 0 is success. */
+/** Error codes, indexed by their numbers in core/main.go. */
 export const ERROR_CODES: readonly RaftErrorCode[] = [
-  'bad-config', // never sent: 0 is success
+  'bad-config', // placeholder: 0 means success
   'proposal-dropped',
   'step-local-message',
   'step-peer-not-found',
@@ -31,7 +31,7 @@ export const ERROR_CODES: readonly RaftErrorCode[] = [
 const DEFAULT_KEEP_BYTES = 16 * 1024 * 1024
 const padded = (n: number): number => (n + 7) & ~7
 
-/** Writes one request for the core. Grows as needed. */
+/** Growable buffer for one request to the core. */
 export type Writer = { view: DataView; bytes: Uint8Array; length: number }
 
 export const makeWriter = (size = 1024): Writer => {
@@ -39,7 +39,7 @@ export const makeWriter = (size = 1024): Writer => {
   return { bytes, view: new DataView(bytes.buffer), length: 0 }
 }
 
-const room = (w: Writer, n: number): void => {
+const ensureCapacity = (w: Writer, n: number): void => {
   if (w.length + n <= w.bytes.length) return
   const bytes = new Uint8Array(Math.max(2 * w.bytes.length, w.length + n))
   bytes.set(w.bytes.subarray(0, w.length))
@@ -48,14 +48,14 @@ const room = (w: Writer, n: number): void => {
 }
 
 const putNumber = (w: Writer, n: number): void => {
-  room(w, 8)
+  ensureCapacity(w, 8)
   w.view.setFloat64(w.length, n, true)
   w.length += 8
 }
 
 const putBytes = (w: Writer, data: Uint8Array): void => {
   putNumber(w, data.length)
-  room(w, padded(data.length))
+  ensureCapacity(w, padded(data.length))
   w.bytes.set(data, w.length)
   w.bytes.fill(0, w.length + data.length, w.length + padded(data.length))
   w.length += padded(data.length)
@@ -68,7 +68,7 @@ const putConfState = (w: Writer, cs: ConfState): void => {
   for (const ids of lists) for (const id of ids) putNumber(w, id)
 }
 
-/** The answer of `readEntries`, and the entries a group starts with. */
+/** Encodes a list of entries: the result of `readEntries`, or a group's initial log. */
 export const putEntries = (w: Writer, entries: readonly Entry[]): void => {
   putNumber(w, entries.length)
   for (const e of entries) {
@@ -132,10 +132,10 @@ export const putDescriptor = (w: Writer, confState: ConfState, data: Uint8Array)
   putBytes(w, data)
 }
 
-/** The core's linear memory as it is now; views handed out are views of this. */
+/** Views of the core's current linear memory. Decoded byte arrays point into it. */
 export type Linear = { buffer: ArrayBuffer; bytes: Uint8Array; view: DataView }
 
-/** A position in the linear memory: readers move it on. */
+/** Read position in the linear memory, advanced by the decoders. */
 type Cursor = { at: number }
 
 const number = (m: Linear, c: Cursor): number => {
@@ -144,8 +144,8 @@ const number = (m: Linear, c: Cursor): number => {
   return n
 }
 
-/** Address and length words of bytes that lie elsewhere. */
-const distant = (m: Linear, c: Cursor): Uint8Array => {
+/** Reads an address word and a length word, and returns a view of the bytes that they point to. */
+const indirectBytes = (m: Linear, c: Cursor): Uint8Array => {
   const from = m.view.getUint32(c.at, true)
   const length = m.view.getUint32(c.at + 4, true)
   c.at += 8
@@ -157,7 +157,7 @@ const entry = (m: Linear, c: Cursor): Entry => {
   const index = number(m, c)
   const type = m.view.getUint32(c.at, true)
   c.at += 4
-  const data = distant(m, c)
+  const data = indirectBytes(m, c)
   c.at += 4
   return { index, term, type, data }
 }
@@ -198,16 +198,16 @@ const list = <T>(n: number, one: (m: Linear, c: Cursor) => T, m: Linear, c: Curs
   return items
 }
 
-const readState = (m: Linear, c: Cursor): ReadState => ({ index: number(m, c), context: distant(m, c) })
+const readState = (m: Linear, c: Cursor): ReadState => ({ index: number(m, c), context: indirectBytes(m, c) })
 
 const snapshot = (m: Linear, c: Cursor): Snapshot => {
   const index = number(m, c)
   const term = number(m, c)
-  const data = distant(m, c)
+  const data = indirectBytes(m, c)
   return { index, term, data, confState: confState(m, c) }
 }
 
-/** Reads the Ready described at `ready` in core/ready.go. */
+/** Decodes a Ready. The layout is documented at `ready` in core/ready.go. */
 export const readReady = (m: Linear, at: number): Ready => {
   const c: Cursor = { at: at + 64 }
   const head = (k: number): number => m.view.getFloat64(at + 8 * k, true)

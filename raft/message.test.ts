@@ -1,4 +1,4 @@
-// The message reader against messages that the core itself wrote, and against what is no message.
+// Tests the message decoder with messages encoded by the core and with malformed input.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
@@ -55,7 +55,7 @@ const startLeader = async () => {
   return { core, first, sent, committed, pump }
 }
 
-test('the head of every message that the core sends is read as the core means it', async () => {
+test('messageInfo decodes the header fields of messages sent by the core', async () => {
   const { core, first, sent, pump } = await startLeader()
   sent.length = 0
   core.propose(first, data)
@@ -79,16 +79,16 @@ test('the head of every message that the core sends is read as the core means it
   })
 })
 
-test('a snapshot message names its snapshot', async () => {
+test('messageInfo decodes the snapshot of a MsgSnap', async () => {
   const { core, first, sent, pump } = await startLeader()
-  // 300 never answered; the log before its position is gone, and it turns up again.
+  // Member 300 has never responded. It comes back after the entries that it needs have been compacted.
   const { applied } = core.status(first)
   assert.ok(core.createSnapshot(first, applied, confState, data).ok)
   assert.ok(core.compact(first, applied).ok)
   const term = 2 ** 33 + 1
   const varint = (n: number): number[] => (n < 128 ? [n] : [(n % 128) + 128, ...varint(Math.floor(n / 128))])
-  const answer = [8, 9, 16, 1, 24, ...varint(300), 32, ...varint(term)] // MsgHeartbeatResp
-  assert.ok(core.step(first, Uint8Array.from(answer)).ok)
+  const heartbeatResp = [8, 9, 16, 1, 24, ...varint(300), 32, ...varint(term)] // MsgHeartbeatResp
+  assert.ok(core.step(first, Uint8Array.from(heartbeatResp)).ok)
   const reject = [8, 4, 16, 1, 24, ...varint(300), 32, ...varint(term), 48, ...varint(2 ** 40), 80, 1, 88, 0]
   assert.ok(core.step(first, Uint8Array.from(reject)).ok)
   pump()
@@ -101,7 +101,7 @@ test('a snapshot message names its snapshot', async () => {
   })
 })
 
-test('a configuration change is read back as it was proposed', async () => {
+test('confChangeOf decodes a proposed configuration change', async () => {
   const { core, first, committed, pump } = await startLeader()
   const change: ConfChange = {
     steps: [
@@ -119,12 +119,12 @@ test('a configuration change is read back as it was proposed', async () => {
   assert.deepEqual({ ...read, context: [...read!.context] }, { ...change, context: [...data] })
   const leave = { ...entry, data: new Uint8Array() }
   assert.deepEqual(confChangeOf(leave)?.steps, [])
-  // The older form: add-learner 300, context "x".
+  // ConfChange (v1): add-learner 300, context "x".
   const older = { ...entry, type: 1, data: Uint8Array.of(8, 1, 16, 3, 24, 172, 2, 34, 1, 120) }
   assert.deepEqual(confChangeOf(older)?.steps, [{ type: 'add-learner', id: 300 }])
 })
 
-test('what is no message is refused, and nothing else is thrown', () => {
+test('malformed input decodes to null and never throws', () => {
   for (const bytes of [[8], [10, 5, 1], [0, 0], [8, ...new Array(10).fill(255)], [74, 2, 18, 9], [11]]) {
     assert.equal(messageInfo(Uint8Array.from(bytes)), null, String(bytes))
   }

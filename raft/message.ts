@@ -1,7 +1,6 @@
-// Reads the two protobuf messages that a shell around the core has to look into: raftpb.Message (a transport
-// routes by it and picks out snapshots) and raftpb.ConfChange(V2) (an apply loop wants to know who comes and
-// goes). Field numbers are those of raftpb/raft.proto. It reads only, and refuses by null what is not
-// well-formed.
+// Decodes the two protobuf messages that users of the core need to inspect. A transport reads raftpb.Message
+// to route it and to detect snapshots. An apply loop reads raftpb.ConfChange(V2) to see which members are
+// added or removed. Field numbers follow raftpb/raft.proto. The decoders return null for malformed input.
 import type { ConfChange, ConfChangeStep, ConfState, Entry, Snapshot } from './types.ts'
 import { ENTRY_CONF_CHANGE } from './types.ts'
 
@@ -53,14 +52,14 @@ export type MessageInfo = {
   readonly commit: number
   readonly reject: boolean
   readonly rejectHint: number
-  /** How many entries it carries, and the bytes of their data. */
+  /** Number of entries in the message. `entryBytes` is the total size of their data. */
   readonly entries: number
   readonly entryBytes: number
-  /** Of MsgSnap; its data is a view of the message. */
+  /** The snapshot of a MsgSnap, or null for other messages. Its data is a view of the message bytes. */
   readonly snapshot: Snapshot | null
 }
 
-/** One field of a protobuf message: a varint (or other number) in `value`, bytes between `from` and `to`. */
+/** One protobuf field. A varint is in `value`; other wire types occupy the bytes from `from` to `to`. */
 type Field = { number: number; value: number; from: number; to: number }
 type Scan = { readonly bytes: Uint8Array; at: number; readonly end: number; readonly field: Field }
 
@@ -86,7 +85,7 @@ const varint = (s: Scan): number => {
   throw new Malformed()
 }
 
-/** Moves to the next field; false at the end. */
+/** Advances to the next field. Returns false at the end of the message. */
 const next = (s: Scan): boolean => {
   if (s.at === s.end) return false
   const key = varint(s)
@@ -120,7 +119,7 @@ const orNull = <T>(read: () => T): T | null => {
   }
 }
 
-/** The head of an encoded raftpb.Message; null if it is none. Costs about a microsecond. */
+/** Decodes the header fields of a raftpb.Message, in about a microsecond. Returns null if it is malformed. */
 export const messageInfo = (bytes: Uint8Array): MessageInfo | null => orNull(() => readMessage(bytes))
 
 const readMessage = (bytes: Uint8Array): MessageInfo => {
@@ -193,15 +192,19 @@ const readConfState = (s: Scan): ConfState => {
 }
 
 const TRANSITIONS = ['auto', 'joint-implicit', 'joint-explicit'] as const
-/** raftpb.ConfChangeType; an update changes nothing and is left out. */
+/**
+ * raftpb.ConfChangeType, by number. ConfChangeUpdateNode (null) does not change membership and is skipped.
+ */
 const STEP_TYPES = ['add-voter', 'remove', null, 'add-learner'] as const
 
 /**
- * What a configuration change entry changes; null if it is not well-formed. No steps: it leaves a joint
- * configuration. The context is a view of the entry's data.
+ * Decodes a configuration change entry. Returns null if it is malformed. A change without steps leaves a
+ * joint configuration. The context is a view of the entry's data.
  */
 export const confChangeOf = (entry: Entry): ConfChange | null =>
-  orNull(() => (entry.type === ENTRY_CONF_CHANGE ? readFirst(entry.data) : readSecond(entry.data)))
+  orNull(() =>
+    entry.type === ENTRY_CONF_CHANGE ? readConfChangeV1(entry.data) : readConfChangeV2(entry.data),
+  )
 
 const pushStep = (steps: ConfChangeStep[], type: number, id: number): void => {
   const name = STEP_TYPES[type]
@@ -209,8 +212,8 @@ const pushStep = (steps: ConfChangeStep[], type: number, id: number): void => {
   if (name !== null) steps.push({ type: name, id })
 }
 
-/** raftpb.ConfChange, the older form: exactly one step. */
-const readFirst = (bytes: Uint8Array): ConfChange => {
+/** Decodes a raftpb.ConfChange (v1), which has exactly one step. */
+const readConfChangeV1 = (bytes: Uint8Array): ConfChange => {
   let [type, id] = [0, 0]
   let context: Uint8Array = new Uint8Array()
   for (const s = scan(bytes); next(s); ) {
@@ -223,7 +226,7 @@ const readFirst = (bytes: Uint8Array): ConfChange => {
   return { steps, transition: 'auto', context }
 }
 
-const readSecond = (bytes: Uint8Array): ConfChange => {
+const readConfChangeV2 = (bytes: Uint8Array): ConfChange => {
   const steps: ConfChangeStep[] = []
   let transition = 0
   let context: Uint8Array = new Uint8Array()

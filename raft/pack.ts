@@ -1,6 +1,8 @@
-// Makes the package as npm users get it, into a folder: JavaScript, declarations, the core, notices. Inside
-// the repository the sources run as they are; this folder is the only thing that is ever published (the
-// package.json beside this file is private and says so). Usage: node pack.ts FOLDER
+// Builds the npm package into a directory: JavaScript, type declarations, the WebAssembly module and license
+// notices. Only that directory is published. The package.json next to this file is private, because the
+// repository runs the TypeScript sources directly.
+//
+// Usage: node pack.ts FOLDER
 import { execFileSync } from 'node:child_process'
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
@@ -8,7 +10,7 @@ import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
 const here = dirname(fileURLToPath(import.meta.url))
-/** What can be imported; everything else they need is compiled with them. */
+/** Entry points of the package. Their imports are compiled with them. */
 const ENTRIES = ['core.ts', 'message.ts']
 const COPIED = ['raft.wasm.br', 'README.md', 'LICENSE', 'NOTICE', 'licenses']
 

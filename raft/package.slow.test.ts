@@ -1,5 +1,4 @@
-// The package as an npm user meets it: packed, installed elsewhere, the README's example run, its types
-// checked.
+// Packs the npm package, installs it in a temporary project, runs the README's example and checks its types.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -13,7 +12,7 @@ const here = dirname(fileURLToPath(import.meta.url))
 let folder: string
 let user: string
 
-/** Runs a command; its output is in the error if it fails. */
+/** Runs a command and returns its stdout. On failure, the thrown error contains the output. */
 const run = (command: string, args: string[], cwd: string): string =>
   execFileSync(command, args, { cwd, encoding: 'utf8', stdio: 'pipe' })
 
@@ -31,7 +30,7 @@ before(() => {
 
 after(() => rmSync(folder, { recursive: true }))
 
-test('the example of the README prints what the README says', () => {
+test('the README example prints the documented output', () => {
   const readme = readFileSync(join(user, 'node_modules/@skep/raft/README.md'), 'utf8')
   const block = (language: string): string =>
     new RegExp(`\`\`\`${language}\n([\\s\\S]*?)\`\`\``).exec(readme)![1]!
@@ -39,7 +38,7 @@ test('the example of the README prints what the README says', () => {
   assert.equal(run(process.execPath, ['example.js'], user), block('text'))
 })
 
-test('its types are found and hold', () => {
+test('the type declarations resolve and type-check', () => {
   const compiler = join(dirname(createRequire(import.meta.url).resolve('typescript/package.json')), 'bin/tsc')
   const source = `
     import { type Core, loadCore, RaftPanic, type Ready } from '@skep/raft'
@@ -68,7 +67,7 @@ test('its types are found and hold', () => {
   run(process.execPath, [compiler, ...flags, 'use.ts'], user)
 })
 
-test('it carries the notices of what it contains', () => {
+test('the package includes the license notices of bundled code', () => {
   const installed = (file: string): string =>
     readFileSync(join(user, 'node_modules/@skep/raft', file), 'utf8')
   assert.match(installed('NOTICE'), /go\.etcd\.io\/raft\/v3[\s\S]*Apache License 2\.0/)

@@ -1,5 +1,5 @@
-// The shapes that cross between JavaScript and the Raft core. Node IDs, terms and indexes are safe integers
-// (below 2^53); the core refuses larger ones.
+// Types exchanged between JavaScript and the Raft core. Node IDs, terms and indexes must be safe integers
+// (below 2^53). The core rejects larger values.
 
 /** etcd raftpb.EntryType. */
 export const ENTRY_NORMAL = 0
@@ -16,7 +16,7 @@ export type Entry = {
 
 export type HardState = { readonly term: number; readonly vote: number; readonly commit: number }
 
-/** raftpb.ConfState: who votes and who only learns. */
+/** raftpb.ConfState: the voters and learners of a configuration. */
 export type ConfState = {
   readonly voters: readonly number[]
   readonly learners: readonly number[]
@@ -26,7 +26,8 @@ export type ConfState = {
 }
 
 /**
- * A snapshot is named, never carried: its bytes travel outside Raft messages. `data` is a small descriptor.
+ * Snapshot metadata. `data` is only a small descriptor: the snapshot's contents are transferred outside Raft
+ * messages.
  */
 export type Snapshot = {
   readonly index: number
@@ -38,19 +39,26 @@ export type Snapshot = {
 export type Message = {
   readonly to: number
   readonly type: number
-  /** May leave before this node's own disk write: a leader's appends and heartbeats (Raft thesis 10.2.1). */
+  /**
+   * True if the message may be sent before this node's own disk write. This applies to a leader's appends and
+   * heartbeats (Raft thesis, section 10.2.1).
+   */
   readonly early: boolean
   /**
-   * raftpb.Message as protobuf: a view into the core's memory, valid until the next call. Empty with slots.
+   * The protobuf-encoded raftpb.Message, as a view into the core's memory that is valid until the next call.
+   * Empty if the message is in a slot.
    */
   readonly data: Uint8Array
-  /** With `ready(handle, true)`: where the message is kept as an object. Otherwise -1. */
+  /** The slot that holds the message after `ready(handle, true)`, otherwise -1. */
   readonly slot: number
 }
 
 export type ReadState = { readonly index: number; readonly context: Uint8Array }
 
-/** raft.Ready: persist, then send (except `early`), then apply, then `advance`. */
+/**
+ * raft.Ready. Persist it, send the messages, apply the committed entries, then call `advance`. Messages
+ * marked `early` may be sent before persisting.
+ */
 export type Ready = {
   readonly hardState: HardState | null
   readonly entries: readonly Entry[]
@@ -68,22 +76,25 @@ export type Status = {
   readonly role: Role
   readonly term: number
   readonly vote: number
-  /** 0: none known. */
+  /** ID of the leader, or 0 if it is unknown. */
   readonly leader: number
   readonly commit: number
   readonly applied: number
-  /** 0: no transfer under way. */
+  /** Target of the leadership transfer in progress, or 0 if there is none. */
   readonly transferee: number
-  /** The log that can be had, in memory or read back; empty when firstIndex > lastIndex. */
+  /** First index available in memory or through `readEntries`. The log is empty if firstIndex > lastIndex. */
   readonly firstIndex: number
   readonly lastIndex: number
-  /** Index of the newest snapshot known to the core, 0: none. */
+  /** Index of the latest snapshot known to the core, or 0 if there is none. */
   readonly snapshotIndex: number
-  /** A follower lags behind the log and the snapshot is too old to help it: call `createSnapshot`. */
+  /**
+   * True if a follower needs compacted entries and the current snapshot is too old for it. Call
+   * `createSnapshot`.
+   */
   readonly snapshotWanted: boolean
 }
 
-/** tracker.Progress of one member, as its leader sees it. */
+/** The leader's view of one member's replication progress (etcd's tracker.Progress). */
 export type Progress = {
   readonly id: number
   readonly match: number
@@ -99,14 +110,14 @@ export type ConfChangeStep = {
   readonly id: number
 }
 
-/** raftpb.ConfChangeV2: one step is a simple change, several a joint one. */
+/** raftpb.ConfChangeV2. One step is a simple change; several steps use joint consensus. */
 export type ConfChange = {
   readonly steps: readonly ConfChangeStep[]
   readonly transition: 'auto' | 'joint-implicit' | 'joint-explicit'
   readonly context: Uint8Array
 }
 
-/** What an expected refusal is called; anything unexpected is thrown. */
+/** Codes of expected failures. Unexpected failures are thrown. */
 export type RaftErrorCode =
   | 'proposal-dropped'
   | 'step-local-message'
@@ -123,42 +134,42 @@ export type Result =
 
 export type GroupOptions = {
   readonly id: number
-  /** Ticks without a leader before an election, and between heartbeats. */
+  /** Election timeout in ticks. `heartbeatTicks` is the heartbeat interval. */
   readonly electionTicks: number
   readonly heartbeatTicks: number
   readonly maxSizePerMessageBytes: number
   readonly maxUncommittedBytes: number
   readonly maxInflightMessages: number
   readonly maxInflightBytes: number
-  /** What was on disk: all empty for a new node. */
+  /** Persisted state. For a new node, `hardState` and `snapshot` are null and `entries` is empty. */
   readonly hardState: HardState | null
   readonly snapshot: Snapshot | null
   /**
-   * Entries after the snapshot (or after `compacted`), oldest first. Copied. With `readEntries` the oldest
-   * ones may be left out.
+   * Entries after the snapshot (or after `compacted`), oldest first. They are copied. The oldest may be
+   * omitted if `readEntries` is set.
    */
   readonly entries: readonly Entry[]
-  /** Index up to which the state machine has applied already: it will not be told of those entries again. */
+  /** Index of the last entry that the state machine has applied. Entries up to it are not delivered again. */
   readonly applied: number
-  /** Who is a member as of `applied`, where that differs from the snapshot's. */
+  /** The configuration at `applied`, if it differs from the snapshot's. */
   readonly confState?: ConfState
-  /** The last entry that is gone from disk, where older entries than the snapshot's are still there. */
+  /** The last compacted entry. Set it if the disk still holds entries older than the snapshot. */
   readonly compacted?: { readonly index: number; readonly term: number }
-  /** How many bytes of the newest entries stay in the core's memory. Default 16 MiB. */
+  /** Bytes of the most recent entries to cache in the core's memory. Defaults to 16 MiB. */
   readonly keepBytes?: number
   /**
-   * Reads back entries older than the kept tail: `from` up to but not including `to`, at least one, then as
-   * many as fit `maxBytes` of data. Called synchronously from inside the core, so it must not call it. null:
-   * they are gone for good. What it throws ends the instance.
+   * Reads entries in [from, to) that are no longer cached. Returns at least one entry, and further ones while
+   * their data fits in `maxBytes`. Returns null if they have been compacted. The core calls it synchronously,
+   * so it must not call back into the core. If it throws, the instance panics.
    */
   readonly readEntries?: ReadEntries
 }
 
 export type ReadEntries = (from: number, to: number, maxBytes: number) => readonly Entry[] | null
 
-/** Bytes, except where it says otherwise. */
+/** Memory statistics. Sizes are in bytes. */
 export type Memory = {
-  /** The linear memory: it only grows. */
+  /** Size of the linear memory, which never shrinks. */
   readonly linear: number
   readonly heap: number
   readonly heapInUse: number

@@ -1,24 +1,24 @@
-// The host side of WASI preview 1, as little of it as the Go runtime needs: time and chance come from
-// arguments, what it prints is collected, and there are no files, arguments, environment or sleep. So a seed
-// replays everything. Functions that are not needed answer ENOSYS.
+// Minimal WASI preview 1 host for the Go runtime. The caller supplies the clock and randomness, and printed
+// output is captured. There are no files, arguments, environment or real sleeps, so a seed reproduces a run.
+// All other functions return ENOSYS.
 import type { WasmImports, WasmMemory } from './webassembly.ts'
 
-/** Where the core gets what differs from run to run. */
-export type World = {
-  /** [0, 1): election jitter and the Go runtime's own hashing. */
+/** The core's sources of nondeterminism. */
+export type WasiEnvironment = {
+  /** Returns a random number in [0, 1), for election timeout jitter and the Go runtime's hashing. */
   readonly random: () => number
-  /** Milliseconds that never go back: only the collector looks at them. */
+  /** Monotonic clock in milliseconds, used only by the garbage collector. */
   readonly now: () => number
 }
 
-/** Thrown through the core when it ends itself; whoever called it turns that into a `RaftPanic`. */
+/** Thrown by `proc_exit` to unwind the core. The caller converts it to a `RaftPanic`. */
 export type Exit = { readonly exitCode: number }
 
 export type Wasi = {
   readonly imports: WasmImports
-  /** To be called once there is an instance. */
+  /** Sets the instance's memory. Call it after instantiation. */
   readonly attach: (memory: WasmMemory) => void
-  /** The end of what was printed to standard error. */
+  /** Returns the most recent output of the Go runtime. */
   readonly printed: () => string
 }
 
@@ -26,15 +26,15 @@ const ENOSYS = 52
 const EBADF = 8
 const PRINTED_LIMIT_CHARACTERS = 64 * 1024
 
-export const makeWasi = (world: World, names: readonly string[]): Wasi => {
+export const makeWasi = (environment: WasiEnvironment, names: readonly string[]): Wasi => {
   let memory: WasmMemory
   let text = ''
-  /** Go sleeps by polling; the clock jumps ahead instead, so that nothing ever blocks. */
+  /** Milliseconds that Go asked to sleep (`poll_oneoff`). The clock jumps ahead instead of blocking. */
   let slept = 0
   const view = (): DataView => new DataView(memory.buffer)
-  const nanoseconds = (): bigint => BigInt(Math.floor((world.now() + slept) * 1e6))
+  const nanoseconds = (): bigint => BigInt(Math.floor((environment.now() + slept) * 1e6))
 
-  const known: Record<string, (...words: number[]) => number> = {
+  const implemented: Record<string, (...words: number[]) => number> = {
     args_sizes_get: (count, size) => zeroTwo(count!, size!),
     environ_sizes_get: (count, size) => zeroTwo(count!, size!),
     args_get: () => 0,
@@ -47,7 +47,7 @@ export const makeWasi = (world: World, names: readonly string[]): Wasi => {
     },
     random_get: (at, length) => {
       const bytes = new Uint8Array(memory.buffer, at! >>> 0, length! >>> 0)
-      for (let i = 0; i < bytes.length; i++) bytes[i] = Math.floor(world.random() * 256)
+      for (let i = 0; i < bytes.length; i++) bytes[i] = Math.floor(environment.random() * 256)
       return 0
     },
     fd_write: (_fd, vectors, count, written) => {
@@ -62,7 +62,8 @@ export const makeWasi = (world: World, names: readonly string[]): Wasi => {
       v.setUint32(written! >>> 0, total, true)
       return 0
     },
-    // One event: the first subscription. A clock's timeout lies 24 bytes into it, in nanoseconds.
+    // Reports one event, for the first subscription. A clock subscription has its timeout at offset 24, in
+    // nanoseconds.
     poll_oneoff: (subscriptions, events, _count, ready) => {
       const v = view()
       const from = subscriptions! >>> 0
@@ -85,7 +86,7 @@ export const makeWasi = (world: World, names: readonly string[]): Wasi => {
     return 0
   }
   const imports: WasmImports = {}
-  for (const name of names) imports[name] = known[name] ?? ((): number => ENOSYS)
+  for (const name of names) imports[name] = implemented[name] ?? ((): number => ENOSYS)
   return {
     imports,
     attach: (m) => {

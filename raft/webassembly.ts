@@ -1,7 +1,7 @@
-// The part of the platform's WebAssembly that is used here, typed. TypeScript knows it only together with a
-// whole browser, which a server's code should not be able to name by mistake.
+// Types for the subset of the WebAssembly API that this package uses. TypeScript declares it only in the DOM
+// library, which would also expose browser globals to server code.
 
-/** A compiled module: opaque, can be posted to other threads. */
+/** An opaque compiled module. It can be posted to other threads. */
 export type WasmModule = object
 export type WasmMemory = { readonly buffer: ArrayBuffer }
 export type WasmFunction = (...values: number[]) => number

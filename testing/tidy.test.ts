@@ -306,7 +306,8 @@ test('what is exported is used elsewhere', () => {
   const faults: string[] = []
   for (const [file, text] of texts)
     for (const m of text.matchAll(/^export (?:async )?(?:const|let|function\*?|class) (\w+)/gm))
-      if (words.get(m[1]!)!.size === 1 && m[1] !== 'levelEntry') faults.push(`${file} exports ${m[1]}`)
+      if (words.get(m[1]!)!.size === 1 && m[1] !== 'clusterVersionEntry')
+        faults.push(`${file} exports ${m[1]}`)
   assert.deepEqual(faults, [])
 })
 

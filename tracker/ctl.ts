@@ -1,5 +1,6 @@
-// skep ctl: asks and changes a running replica through its control API. Tables for people, --json for
-// programs. Refuses: touching the data folder itself, but for the network key that the token is derived from.
+// Entry point of `skep ctl`, which queries and administers a running replica through its control API. Output
+// is a table, or JSON with `--json`. By default the token is derived from the network key in the data
+// directory.
 
 import { type Command, newCommand } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
@@ -7,7 +8,7 @@ import { OPTIONS } from './config/options.ts'
 import { addConfigFlags } from './config/table.ts'
 import { ACCESS_CALLS } from './ctl/access.ts'
 import { ANNOUNCE_LIST_CALLS } from './ctl/announce-list.ts'
-import { ask, type Call, type CtlEnds, KEYS } from './ctl/asked.ts'
+import { type CtlIo, type CtlSubcommand, KEYS, runSubcommand } from './ctl/asked.ts'
 import { CERTS_CALLS } from './ctl/certs.ts'
 import { DOCTOR_CALLS } from './ctl/doctor.ts'
 import { KEYS_CALLS } from './ctl/keys.ts'
@@ -18,18 +19,18 @@ import { SETTINGS_CALLS } from './ctl/settings.ts'
 import { SNAPSHOT_CALLS } from './ctl/snapshot.ts'
 import { STATUS_CALLS } from './ctl/status.ts'
 import { STOP_CALLS } from './ctl/stop.ts'
-import { TICKETS_CALLS } from './ctl/tickets.ts'
+import { PASSKEY_CALLS } from './ctl/tickets.ts'
 import { TOKEN_CALLS } from './ctl/token.ts'
 import { TOP_CALLS } from './ctl/top.ts'
 import { TOKEN_FILE } from './keys/token-file.ts'
-import { leave } from './opening/leave.ts'
+import { exitIfReadsHang } from './opening/leave.ts'
 
-const CALLS: readonly Call[] = [
+const CALLS: readonly CtlSubcommand[] = [
   ...STATUS_CALLS,
   ...TOP_CALLS,
   ...SETTINGS_CALLS,
   ...ACCESS_CALLS,
-  ...TICKETS_CALLS,
+  ...PASSKEY_CALLS,
   ...KEYS_CALLS,
   ...TOKEN_CALLS,
   ...MEMBERS_CALLS,
@@ -41,19 +42,19 @@ const CALLS: readonly Call[] = [
   ...CERTS_CALLS,
 ]
 
-/** What may follow `skep ctl`: for completion. */
+/** Subcommands and flags of `skep ctl`, for shell completion. */
 export const CALL_WORDS: readonly string[] = [
   ...CALLS.map(({ name }) => name),
   ...['--json', '--token-file', '--ca', ...KEYS.map((key) => `--${OPTIONS[key].flag}`)],
 ]
 
-const PROCESS: CtlEnds = {
+const PROCESS: CtlIo = {
   environment: process.env,
   out: (text) => void process.stdout.write(text),
   err: (text) => void process.stderr.write(text),
 }
 
-export async function ctlCommand(args: string[], ends: CtlEnds = PROCESS): Promise<number> {
+export async function ctlCommand(args: string[], io: CtlIo = PROCESS): Promise<number> {
   let code = OK
   const program = newCommand('skep ctl', 'Ask and change a running replica through its control API.')
   program.usage('[options] <command>').enablePositionalOptions(false)
@@ -61,16 +62,16 @@ export async function ctlCommand(args: string[], ends: CtlEnds = PROCESS): Promi
     const command = commandOf(program, call)
     command.action(async (...given: unknown[]) => {
       const words = given.slice(0, -2).flat() as string[]
-      code = (await ask(call, command, words, ends)) ?? OK
+      code = (await runSubcommand(call, command, words, io)) ?? OK
     })
   }
   await program.parseAsync(args.length === 0 ? ['--help'] : args, { from: 'user' })
-  return await leave(code)
+  return await exitIfReadsHang(code)
 }
 
-function commandOf(program: Command, call: Call): Command {
+function commandOf(program: Command, call: CtlSubcommand): Command {
   const command = addConfigFlags(program.command(call.name).description(call.summary), call.keys ?? KEYS)
-  for (const [syntax, text, unsaid] of call.words ?? []) command.argument(syntax, text, unsaid)
+  for (const [syntax, text, defaultValue] of call.words ?? []) command.argument(syntax, text, defaultValue)
   for (const [flags, text] of call.options ?? []) command.option(flags, text)
   if (call.keys === undefined) command.option(...CA_OPTION)
   return command
@@ -83,7 +84,7 @@ function commandOf(program: Command, call: Call): Command {
     .allowExcessArguments(false)
 }
 
-function examplesOf({ examples = [] }: Call): string {
+function examplesOf({ examples = [] }: CtlSubcommand): string {
   const width = Math.max(...examples.map(([line]) => line.length))
   return examples
     .map(([line, text], i) => `${i === 0 ? '\nExamples:\n' : ''}  ${line.padEnd(width)}  # ${text}`)

@@ -1,5 +1,5 @@
-// `skep multicast`: the sidecar of a replica on its local network. Clients send to a group whose address
-// nobody configures, and the cluster's leader answers. Refuses: to be a tracker itself.
+// Implements `skep multicast`, a sidecar that connects a replica to its local network. Clients send requests
+// to a well-known multicast group, and the cluster's leader responds.
 
 import { newCommand } from '@skep/cli/command.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
@@ -7,8 +7,8 @@ import { addFlags, configOf } from '@skep/cli/flags.ts'
 import { openLogger } from '@skep/cli/log.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { Listening } from './multicast/listening/listening.ts'
-import { TABLE, withReplicas } from './multicast/options.ts'
-import { leave } from './opening/leave.ts'
+import { inheritReplicaEnvironment, TABLE } from './multicast/options.ts'
+import { exitIfReadsHang } from './opening/leave.ts'
 
 export async function multicastCommand(args: string[]): Promise<number> {
   const command = addFlags(
@@ -16,7 +16,7 @@ export async function multicastCommand(args: string[]): Promise<number> {
     TABLE,
   )
   await command.parseAsync(args, { from: 'user' })
-  const { config, print } = configOf(command, TABLE, withReplicas(process.env))
+  const { config, print } = configOf(command, TABLE, inheritReplicaEnvironment(process.env))
   if (print !== null) {
     process.stdout.write(print)
     return OK
@@ -31,11 +31,11 @@ export async function multicastCommand(args: string[]): Promise<number> {
     } catch (error) {
       log.fatal(`--listen: ${(error as Error).message}; perhaps a replica runs here, or another port is free`)
       listening.stop()
-      return await leave(UNAVAILABLE)
+      return await exitIfReadsHang(UNAVAILABLE)
     }
     log.info({ why: await signals.first }, 'stopped')
     listening.stop()
-    return await leave(OK)
+    return await exitIfReadsHang(OK)
   }
   const native = await import('./multicast/sidecar.ts').catch((error: Error) => error)
   if (native instanceof Error) {
@@ -50,10 +50,10 @@ export async function multicastCommand(args: string[]): Promise<number> {
       `port ${config.healthPort} of ${config.healthHost} cannot be opened: ${(error as Error).message}; --health-port and --health-host move it`,
     )
     await sidecar.stop()
-    return await leave(UNAVAILABLE)
+    return await exitIfReadsHang(UNAVAILABLE)
   }
   log.info({ why: await signals.first }, 'stopping')
   await Promise.race([sidecar.stop(), signals.second])
   log.info('stopped')
-  return await leave(OK)
+  return await exitIfReadsHang(OK)
 }

@@ -1,5 +1,6 @@
-// skep publish FILE.torrent...: tells a tracker by typed calls what torrents are, and who seeds them; prints
-// what stands now, and a magnet link. Refuses: to change what somebody else has published, unless told to.
+// Implements `skep publish FILE.torrent...`, which registers torrents and their seeder with a tracker through
+// the gRPC/Connect API, and prints the result and a magnet link. An existing registration is changed only
+// with `--replace`.
 
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
@@ -13,16 +14,21 @@ import { magnetLink } from '@skep/wire/magnet.ts'
 import { type Metainfo, readMetainfo, swarmHashes } from '@skep/wire/metainfo.ts'
 import type { PublishResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { announceUrls } from './client/announce-urls.ts'
-import { addGiven, type Given, givenOf, servedWith } from './client/given.ts'
-import { agrees, publishedText, publishRequest } from './client/publication.ts'
+import {
+  addConnectionFlags,
+  authenticatedService,
+  type ConnectionOptions,
+  connectionOptionsOf,
+} from './client/given.ts'
+import { matchesPublication, publishedText, publishRequest } from './client/publication.ts'
 import { CallError, Service } from './client/service.ts'
 import { swarmJson } from './client/swarm.ts'
 
-/** Where BitTorrent clients take connections unless they are told otherwise. */
-const USUAL_PORT = 6881
-const FILES_MOST = 10_000
+/** Default listen port of BitTorrent clients. */
+const DEFAULT_PEER_PORT = 6881
+const MAX_FILES = 10_000
 
-/** Words that may follow the command: for completion. */
+/** Flags for shell completion. */
 export const PUBLISH_WORDS = [
   '--http',
   '--port',
@@ -42,7 +48,7 @@ type Options = {
 type Outcome = { readonly exitCode: number; readonly json: readonly object[] }
 
 export async function publishCommand(args: string[]): Promise<number> {
-  const command = addGiven(
+  const command = addConnectionFlags(
     newCommand('skep publish', 'Tell a tracker what torrents are, and who seeds them.'),
   )
     .argument('<file.torrent...>', 'files of version 1, 2 or both')
@@ -50,7 +56,7 @@ export async function publishCommand(args: string[]): Promise<number> {
       '--port <port>',
       'Of the client that seeds them, at the address that this comes from.',
       wholeNumber(1, 65_535),
-      USUAL_PORT,
+      DEFAULT_PEER_PORT,
     )
     .option(
       '--ticket <ticket>',
@@ -62,12 +68,12 @@ export async function publishCommand(args: string[]): Promise<number> {
     .option('--json', 'Print JSON instead of sentences.')
   command.parse(args, { from: 'user' })
   const options = command.opts<Options>()
-  if (command.args.length > FILES_MOST) throw new UsageError(`at most ${FILES_MOST} files at once`)
+  if (command.args.length > MAX_FILES) throw new UsageError(`at most ${MAX_FILES} files at once`)
   const outcomes: Outcome[] = []
   try {
-    const publisher = await openPublisher(givenOf(command, process.env), options)
+    const publisher = await openPublisher(connectionOptionsOf(command, process.env), options)
     for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
-    if (outcomes.some(({ exitCode }) => exitCode === OK)) sayWhere(publisher.urls)
+    if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfLoopback(publisher.urls)
   } catch (error) {
     if (!(error instanceof CallError)) throw error
     complain(error.message)
@@ -84,82 +90,85 @@ export async function publishCommand(args: string[]): Promise<number> {
   return outcomes.find(({ exitCode }) => exitCode !== OK)?.exitCode ?? OK
 }
 
-/** A link that nobody else can follow looks as good as any other. */
-function sayWhere(urls: readonly string[]): void {
+/** Warns if the magnet link lists only loopback trackers, which other machines cannot use. */
+function warnIfLoopback(urls: readonly string[]): void {
   if (urls.every((url) => /^(localhost|127\..*|\[::1\])$/.test(new URL(url).hostname)))
     complain(
       'the magnet link leads to this machine: --http HOST:PORT with the name that others know the tracker by makes one for them',
     )
 }
 
-/** Publishes one swarm. Rejects: CallError. */
+/** Publishes one swarm. Rejects with `CallError`. */
 type Publish = (
-  said: ReturnType<typeof publishRequest> & { readonly ticket: string },
+  request: ReturnType<typeof publishRequest> & { readonly ticket: string },
 ) => Promise<PublishResponse>
 type Publisher = { readonly publish: Publish; readonly urls: readonly string[] }
 
-async function openPublisher(given: Given, { replace }: Options): Promise<Publisher> {
+async function openPublisher(given: ConnectionOptions, { replace }: Options): Promise<Publisher> {
   const urls = await announceUrls(given.urls)
   if (replace === true) {
-    const service = await servedWith(given, 'control')
-    return { urls, publish: (said) => service.ask((client) => client.publish(said)) }
+    const service = await authenticatedService(given, 'control')
+    return { urls, publish: (request) => service.ask((client) => client.publish(request)) }
   }
   const service = new Service(given)
   return {
     urls,
-    publish: (said) =>
+    publish: (request) =>
       service
-        .ask((client) => client.publish(said))
+        .ask((client) => client.publish(request))
         .catch((error: unknown) => {
           if (!(error instanceof CallError) || !TOKEN_HELPS.includes(error.code)) throw error
-          return publishUnlessKnown(given, said, error)
+          return publishUnlessKnown(given, request, error)
         }),
   }
 }
 
-/** The cluster lets only holders of its token publish, or this address has had its share. */
+/** Errors that a token can overcome: publishing requires one, or this address is rate-limited. */
 const TOKEN_HELPS: readonly Code[] = [Code.Unauthenticated, Code.ResourceExhausted]
 
-/** With the token, which would replace what stands: looks first, and leaves that alone. */
+/**
+ * Publishes with the token. That would overwrite an existing registration, so check for a conflicting one
+ * first.
+ */
 async function publishUnlessKnown(
-  given: Given,
-  said: Parameters<Publish>[0],
+  given: ConnectionOptions,
+  request: Parameters<Publish>[0],
   refusal: CallError,
 ): Promise<PublishResponse> {
-  const service = await servedWith(given, 'control').catch((error: unknown) => {
+  const service = await authenticatedService(given, 'control').catch((error: unknown) => {
     if (!(error instanceof CallError)) throw error
     throw new CallError(`${refusal.message}; ${error.message}`, refusal.exitCode, refusal.code)
   })
-  const filter = Buffer.from(said.infoHash).toString('hex')
+  const filter = Buffer.from(request.infoHash).toString('hex')
   const { swarms } = await service.ask((client) => client.listSwarms({ filter }))
-  const stands = swarms.find(({ infoHash }) => Buffer.from(infoHash).equals(said.infoHash))?.publication
-  if (stands !== undefined && !agrees(said, stands))
+  const existing = swarms.find(({ infoHash }) => Buffer.from(infoHash).equals(request.infoHash))?.publication
+  if (existing !== undefined && !matchesPublication(request, existing))
     throw new CallError(
-      `somebody else has published it, as ${JSON.stringify(stands.name)}; --replace changes that`,
+      `somebody else has published it, as ${JSON.stringify(existing.name)}; --replace changes that`,
       FAILURE,
       Code.AlreadyExists,
     )
-  return await service.ask((client) => client.publish(said))
+  return await service.ask((client) => client.publish(request))
 }
 
-/** A hybrid torrent has two swarms: both are published. */
+/** Publishes a .torrent file. A hybrid torrent has two swarms, and both are published. */
 async function publishFile(
   { publish, urls }: Publisher,
   file: string,
   { port, ticket, json }: Options,
 ): Promise<Outcome> {
-  const told: object[] = []
+  const results: object[] = []
   const lines: string[] = []
   try {
     const metainfo = await readTorrent(file)
     const { infoHashV1, infoHashV2, name, sizeBytes } = metainfo
     const magnet = magnetLink({ infoHashV1, infoHashV2, name, sizeBytes, trackers: urls })
     for (const infoHash of swarmHashes(metainfo)) {
-      const said = { ...publishRequest(metainfo, infoHash, port), ticket }
-      const answer = await publish(said)
-      const asSaid = agrees(said, answer.publication!)
-      told.push({ file, ...swarmJson({ ...answer, infoHash }), known: answer.known, asSaid, magnet })
-      const { what, swarm, seeder } = publishedText(said, answer)
+      const request = { ...publishRequest(metainfo, infoHash, port), ticket }
+      const response = await publish(request)
+      const asSaid = matchesPublication(request, response.publication!)
+      results.push({ file, ...swarmJson({ ...response, infoHash }), known: response.known, asSaid, magnet })
+      const { what, swarm, seeder } = publishedText(request, response)
       for (const line of [what, seeder, swarm]) if (!lines.includes(line)) lines.push(line)
     }
     if (json !== true) process.stdout.write(`${lines.join('\n')}\n  ${magnet}\n`)
@@ -167,18 +176,18 @@ async function publishFile(
       complain(
         `${file} names no tracker: who has the file alone, without the magnet link, does not ask this one`,
       )
-    return { exitCode: OK, json: told }
+    return { exitCode: OK, json: results }
   } catch (error) {
     if (!(error instanceof CallError)) throw error
     complain(`${file}: ${error.message}`)
-    return { exitCode: error.exitCode, json: [...told, { file, error: error.message }] }
+    return { exitCode: error.exitCode, json: [...results, { file, error: error.message }] }
   }
 }
 
-/** Rejects: CallError. */
+/** Reads and parses a .torrent file. Rejects with `CallError`. */
 async function readTorrent(path: string): Promise<Metainfo> {
   const refused = (why: string): CallError => new CallError(why, FAILURE, Code.InvalidArgument)
-  // A pipe is taken, too; of what is too long one byte more than may be is read.
+  // Read as a stream so that pipes work. At most one byte beyond the size limit is read.
   const bytes = await Array.fromAsync(createReadStream(path, { end: METAINFO_LIMITS.bytes }))
     .then((chunks) => Buffer.concat(chunks))
     .catch((error: unknown) => {

@@ -1,4 +1,4 @@
-// Real processes as people start them: what they print, answer, refuse, and how they end.
+// Tests the output, responses, errors and exit codes of real `skep` processes.
 
 import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -23,14 +23,14 @@ function folder(t: TestContext): string {
 
 type Ended = { readonly code: number | null; readonly stdout: string; readonly stderr: string }
 
-/** Runs skep to its end. */
+/** Runs skep until it exits. */
 function skep(args: readonly string[], environment: Record<string, string> = {}, input = ''): Promise<Ended> {
   const child = spawn(process.execPath, [SKEP, ...args], { env: bareEnvironment(environment) })
   child.stdin.end(input)
   return ended(child)
 }
 
-/** skep ctl in this process: the same code without a start of Node for each call. */
+/** Runs `skep ctl` in this process, which avoids starting Node for each call. */
 async function ctlHere(args: string[]): Promise<Ended> {
   let stdout = ''
   let stderr = ''
@@ -78,7 +78,7 @@ const LOCAL = [
   '16MiB',
 ]
 
-/** A tracker on free ports; resolves when it answers. */
+/** Starts a tracker on free ports. Resolves once it is serving. */
 async function tracker(t: TestContext, dataDir: string, ...more: string[]) {
   const args = [SKEP, 'tracker', ...LOCAL, '--data-dir', dataDir, '--log-format', 'json', ...more]
   const child = spawn(process.execPath, args, { env: bareEnvironment() })
@@ -90,7 +90,7 @@ async function tracker(t: TestContext, dataDir: string, ...more: string[]) {
     lines.push(JSON.parse(line))
     look()
   })
-  /** The first line that says so, now or later. */
+  /** Resolves with the first past or future log line that matches. */
   const line = (pattern: RegExp): Promise<Record<string, unknown>> =>
     new Promise((resolve, reject) => {
       const before = look
@@ -117,7 +117,7 @@ async function tracker(t: TestContext, dataDir: string, ...more: string[]) {
 const announce = (port: number, event = 'started'): string =>
   `/announce?info_hash=${HASH.replace(/../g, '%$&')}&peer_id=-XX0000-000000000001&port=${port}&left=0&event=${event}&compact=1`
 
-test('a tracker answers, keeps what it answered through a stop, and ends with 0', async (t) => {
+test('a tracker serves announces, keeps its peers across a restart and exits with 0', async (t) => {
   const dataDir = join(folder(t), 'a', 'b')
   const first = await tracker(t, dataDir)
   assert.equal((await first.get('/livez')).status, 200)
@@ -137,7 +137,7 @@ test('a tracker answers, keeps what it answered through a stop, and ends with 0'
   assert.equal((await second.end).code, 0)
 })
 
-test('ctl: status, settings, access lists, snapshot, doctor, stop --purge', async (t) => {
+test('ctl status, settings, access, snapshot, doctor and stop --purge work against a real tracker', async (t) => {
   const dataDir = folder(t)
   const { get, ctl, end } = await tracker(t, dataDir)
   assert.match((await ctl('status')).stdout, /^state +serving$/m)
@@ -173,7 +173,7 @@ test('ctl: status, settings, access lists, snapshot, doctor, stop --purge', asyn
   assert.deepEqual([gone.code, /nothing answers/.test(gone.stderr)], [69, true])
 })
 
-test('a watched deny list takes effect at start and when it changes', async (t) => {
+test('a watched deny list applies at startup, and an invalid update keeps the old list', async (t) => {
   const dataDir = folder(t)
   const list = join(dataDir, 'deny.txt')
   writeFileSync(list, `${HASH}\n`)
@@ -185,7 +185,7 @@ test('a watched deny list takes effect at start and when it changes', async (t) 
   assert.match((await ctl('access', 'deny', 'list')).stdout, new RegExp(HASH))
 })
 
-test('what cannot start says why, how to mend it, and ends with its code', async (t) => {
+test('startup failures print the cause and a fix, and exit with the matching code', async (t) => {
   const dataDir = folder(t)
   const { ports } = await tracker(t, dataDir)
   const other = join(dataDir, 'other')
@@ -197,23 +197,23 @@ test('what cannot start says why, how to mend it, and ends with its code', async
     [start('--data-dir', '/dev/null/x'), 74, /--data-dir names another one/],
     [start('--network-key-file', join(dataDir, 'none')), 64, /none: the file is not there/],
   ] as const
-  for (const [end, expected, sentence] of cases) {
+  for (const [end, expected, message] of cases) {
     const { code, stdout, stderr } = await end
     assert.equal(code, expected, stdout + stderr)
-    assert.match(stdout, sentence)
+    assert.match(stdout, message)
   }
-  for (const [port, sentence] of [
+  for (const [port, message] of [
     ['http', /HTTP port \d+ of 127\.0\.0\.1 is taken.*--http-port/],
     ['health', /health port \d+ of 127\.0\.0\.1 is taken.*--health-port/],
     ['control', /control API port \d+ of 127\.0\.0\.1 is taken.*--control-port/],
   ] as const) {
     const { code, stdout } = await start(`--${port}-port`, String(ports[port]))
     assert.equal(code, 69)
-    assert.match(stdout, sentence)
+    assert.match(stdout, message)
   }
 })
 
-test('a damaged log is refused with 74 and what to do', async (t) => {
+test('a corrupt log exits with 74 and explains what to do', async (t) => {
   const dataDir = folder(t)
   const { child, end } = await tracker(t, dataDir)
   child.kill('SIGTERM')
@@ -225,7 +225,7 @@ test('a damaged log is refused with 74 and what to do', async (t) => {
   assert.match(stdout, /the log is damaged.*delete/)
 })
 
-test('skep start greets people with URLs to paste; --purge-on-stop leaves no log', async (t) => {
+test('skep start prints announce URLs, and --purge-on-stop deletes the log', async (t) => {
   const dataDir = folder(t)
   const args = [SKEP, 'start', ...LOCAL, '--data-dir', dataDir, '--purge-on-stop']
   const child = spawn(process.execPath, args, { env: bareEnvironment() })
@@ -238,7 +238,7 @@ test('skep start greets people with URLs to paste; --purge-on-stop leaves no log
   assert.deepEqual(readdirSync(join(dataDir, 'replica')), [])
 })
 
-test('help, version, completion and slips, for every command', async () => {
+test('commands print help and version, and suggest corrections for typos', async () => {
   const { version } = JSON.parse(readFileSync(new URL('../package.json', import.meta.url), 'utf8'))
   const commands = ['start', 'ctl', 'bench', 'completion']
   const helps = await Promise.all(commands.map((command) => skep([command, '--help'])))
@@ -246,17 +246,17 @@ test('help, version, completion and slips, for every command', async () => {
     assert.equal(code, 0)
     assert.match(stdout, new RegExp(`Usage: skep ${commands[i]}`))
   }
-  const told = await skep(['tracker', '--version'])
-  assert.deepEqual([told.code, told.stdout.trim()], [0, version])
-  const [top, slip, flag, variable] = await Promise.all([
+  const versionRun = await skep(['tracker', '--version'])
+  assert.deepEqual([versionRun.code, versionRun.stdout.trim()], [0, version])
+  const [top, typo, flag, variable] = await Promise.all([
     skep(['--help']),
     skep(['trakcer']),
     skep(['tracker', '--memroy', '1GiB']),
     skep(['tracker', '--print-config'], { SKEP_UDP_PROT: '1' }),
   ])
   assert.match(top.stdout, /Exit codes:\n +0 +done/)
-  assert.deepEqual([slip.code, flag.code, variable.code], [64, 64, 64])
-  assert.match(slip.stderr, /did you mean tracker/)
+  assert.deepEqual([typo.code, flag.code, variable.code], [64, 64, 64])
+  assert.match(typo.stderr, /did you mean tracker/)
   assert.match(flag.stderr, /did you mean --memory/)
   assert.match(variable.stderr, /did you mean SKEP_UDP_PORT/)
 })

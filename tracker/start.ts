@@ -1,5 +1,5 @@
-// skep tracker and skep start: reads the configuration, runs one replica, stops it on a signal; what people
-// see of it. Refuses: half a replica, and ending without a sentence and an exit code.
+// Entry points of `skep tracker` and `skep start`. They read the configuration, run a replica until a signal
+// or stop request, and turn every failure into a log message and an exit code.
 
 import { CertificateError } from '@skep/cli/certificates.ts'
 import { newCommand } from '@skep/cli/command.ts'
@@ -7,25 +7,25 @@ import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { catchSignals, Forced, type Signals } from '@skep/cli/signals.ts'
-import { ListRefused } from './access/lists.ts'
-import { changedOf, Setup } from './config/changed.ts'
+import { InvalidListError } from './access/lists.ts'
+import { readOverrides, Setup } from './config/changed.ts'
 import type { TrackerConfig } from './config/shape.ts'
 import { addConfigFlags, configOf } from './config/table.ts'
 import { HttpOpenError } from './http/open-error.ts'
 import { FolderError } from './keys/folder.ts'
 import { NetworkKeyError, networkKeyPath } from './keys/network-key.ts'
 import { type Running, run } from './main.ts'
-import { leave } from './opening/leave.ts'
-import { EngineMissing } from './opening/parts.ts'
-import type { Resting } from './opening/rest.ts'
+import { exitIfReadsHang } from './opening/leave.ts'
+import { UdpEngineUnavailable } from './opening/parts.ts'
+import type { StandbyReplica } from './opening/rest.ts'
 import { ReplicaFailed } from './replica-thread/handle.ts'
-import { type AgentBeside, addAgentFlags, agentArgs, announceUrls, startAgent } from './start/agent.ts'
-import { type Answering, addReplicasFlag, replicasOf, runCluster } from './start/cluster.ts'
+import { addAgentFlags, agentArgs, announceUrls, type LocalAgent, startAgent } from './start/agent.ts'
+import { addReplicasFlag, type ReplicaReady, replicasOf, runCluster } from './start/cluster.ts'
 import { offerXdp } from './start/engine.ts'
-import { firstWords, version, welcome } from './start/welcome.ts'
+import { startingMessage, version, welcome } from './start/welcome.ts'
 import { UdpOpenError } from './udp/start.ts'
 
-/** `skep tracker`: for machines; one log line says where it answers. */
+/** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
 export const trackerCommand = (args: string[]): Promise<number> =>
   command(
     'skep tracker',
@@ -36,12 +36,12 @@ export const trackerCommand = (args: string[]): Promise<number> =>
       const { ports, hosts } = running
       log.info({ id, ...ports, hosts, dataDir: config.dataDir }, 'answering')
       const { allowPrivate, tickets } = running.settings()
-      // skep start --replicas waits for it.
-      process.send?.({ id, ...ports, hosts, allowPrivate, tickets } satisfies Answering)
+      // `skep start --replicas` waits for this message.
+      process.send?.({ id, ...ports, hosts, allowPrivate, tickets } satisfies ReplicaReady)
     },
   )
 
-/** `skep start`: for people; a short page says what runs where, then the log follows. */
+/** Runs `skep start`, the interactive command. It prints a welcome banner followed by the log. */
 export const startCommand = (args: string[]): Promise<number> =>
   command(
     'skep start',
@@ -53,7 +53,7 @@ export const startCommand = (args: string[]): Promise<number> =>
     },
   )
 
-/** `id`: the number by which people call it. */
+/** Called once the replica is serving. `id` is its short ID (`--id`). */
 type Greet = (running: Running, id: number, config: TrackerConfig, log: Logger) => void
 
 async function command(
@@ -66,7 +66,7 @@ async function command(
   const parsed = addConfigFlags(newCommand(name, what))
   if (format === 'pretty') addAgentFlags(addReplicasFlag(parsed))
   await parsed.parseAsync(args, { from: 'user' })
-  const configured = configOf(parsed, process.env, changedOf)
+  const configured = configOf(parsed, process.env, readOverrides)
   const { config, print } = configured
   if (print !== null) {
     process.stdout.write(print)
@@ -79,13 +79,13 @@ async function command(
   const logFormat = config.logFormat === 'auto' ? format : config.logFormat
   const log = openLogger({ level: config.logLevel, format: logFormat, name: config.name })
   const signals = catchSignals()
-  if (format === 'pretty') STANDARD_OUTPUT.write(firstWords(config))
+  if (format === 'pretty') STANDARD_OUTPUT.write(startingMessage(config))
   if (signals.opening.aborted) {
     log.info('stopped')
     return OK
   }
   const xdp = await offerXdp(config, configured.file, signals.opening)
-  let beside: AgentBeside | null = null
+  let localAgent: LocalAgent | null = null
   try {
     const { opening: signal } = signals
     const running = await Promise.race([
@@ -101,72 +101,75 @@ async function command(
         const { allowPrivate, tickets } = running.settings()
         const networkKeyFile = networkKeyPath(config.dataDir, config.networkKeyFile)
         const urls = announceUrls(hosts[0]!, ports.udp, allowPrivate)
-        beside = await startAgent(agent, urls, { ...config, ...ports, tickets, networkKeyFile })
+        localAgent = await startAgent(agent, urls, { ...config, ...ports, tickets, networkKeyFile })
       }
     }
-    return await leave(await untilEnd(running, beside, config, signals, log))
+    return await exitIfReadsHang(await untilEnd(running, localAgent, config, signals, log))
   } catch (error) {
     if (error instanceof ReplicaFailed && error.kind === 'stopped') {
       log.info('stopped')
-      return await leave(OK)
+      return await exitIfReadsHang(OK)
     }
-    return await leave(explain(error, config, log))
+    return await exitIfReadsHang(explain(error, config, log))
   }
 }
 
-/** Waits for a signal, a request or a failure, also through stops that it comes back from. Exit code. */
+/**
+ * Runs until a signal, a stop request or a failure, including any restarts from standby. Returns the exit
+ * code.
+ */
 async function untilEnd(
   running: Running,
-  beside: AgentBeside | null,
+  localAgent: LocalAgent | null,
   config: TrackerConfig,
   signals: Signals,
   log: Logger,
 ): Promise<number> {
   const end = await Promise.race([
     signals.first.then((signal) => ({ why: signal, purge: config.purgeOnStop, stays: false })),
-    running.asked.then((asked) => {
-      const { purge, keepControl: stays } = { keepControl: false, purge: false, ...asked }
+    running.asked.then((request) => {
+      const { purge, keepControl: stays } = { keepControl: false, purge: false, ...request }
       return { why: 'control API', purge: purge || (config.purgeOnStop && !stays), stays }
     }),
     running.failed,
   ])
   if (end instanceof Error) {
-    // Whatever still lives must not answer any more: the caller ends the process.
+    // The caller exits the process, which also stops the parts that are still running.
     return explain(end, config, log)
   }
   log.info({ why: end.why, purge: end.purge }, 'stopping')
   if (end.stays) {
-    const next = await startedAgain(await running.rest(), signals, log)
+    const next = await waitInStandby(await running.rest(), signals, log)
     if (next instanceof Error) return explain(next, config, log)
-    if (next !== null) return await untilEnd(next, beside, config, signals, log)
-    await Promise.race([beside?.stop(), signals.second])
+    if (next !== null) return await untilEnd(next, localAgent, config, signals, log)
+    await Promise.race([localAgent?.stop(), signals.second])
     log.info('stopped')
     return OK
   }
-  // The agent first: the tracker still hears that it goes.
-  await Promise.race([beside?.stop(), signals.second])
+  // Stop the agent first, so that the tracker still receives its `stopped` announces.
+  await Promise.race([localAgent?.stop(), signals.second])
   await Promise.race([running.stop({ purge: end.purge }), signals.second])
   log.info('stopped')
-  // A supervisor should not start it again: it would only hear the same.
+  // A distinct exit code tells a supervisor not to restart a removed replica.
   return running.removed() !== '' && !end.purge ? REMOVED : OK
 }
 
-/** Null: it was told to stop for good. */
-async function startedAgain(
-  resting: Resting<Running>,
+/** Waits in standby. Returns the restarted replica, an error, or null if it was told to exit. */
+async function waitInStandby(
+  standby: StandbyReplica<Running>,
   signals: Signals,
   log: Logger,
 ): Promise<Running | Error | null> {
   log.info('stopped, but for the control API, probes and the page: skep ctl start starts it again')
   for (;;) {
-    const told = await Promise.race([signals.first, resting.asked, resting.failed])
-    if (told instanceof Error) return told
-    if (typeof told === 'string' || told.what === 'stop') {
-      await Promise.race([resting.stop(), signals.second])
+    const event = await Promise.race([signals.first, standby.asked, standby.failed])
+    if (event instanceof Error) return event
+    if (typeof event === 'string' || event.what === 'stop') {
+      await Promise.race([standby.stop(), signals.second])
       return null
     }
     try {
-      const running = await Promise.race([resting.start(), signals.second])
+      const running = await Promise.race([standby.start(), signals.second])
       void running.serving.then(() => log.info(running.ports, 'answering'))
       return running
     } catch (error) {
@@ -176,7 +179,7 @@ async function startedAgain(
   }
 }
 
-/** Logs why it ends, and returns the exit code that tells causes apart. */
+/** Logs a fatal error and returns the exit code for its cause. */
 function explain(error: unknown, config: TrackerConfig, log: Logger): number {
   const { code, syscall } = error as NodeJS.ErrnoException
   if (error instanceof ReplicaFailed && error.kind === 'port') {
@@ -193,13 +196,17 @@ function explain(error: unknown, config: TrackerConfig, log: Logger): number {
     log.fatal(bug ? { err: error } : {}, `${error.message}${bug ? ' Please report this.' : ''}`)
     return error.exitCode
   }
-  if (error instanceof UdpOpenError || error instanceof HttpOpenError || error instanceof EngineMissing) {
+  if (
+    error instanceof UdpOpenError ||
+    error instanceof HttpOpenError ||
+    error instanceof UdpEngineUnavailable
+  ) {
     log.fatal(error.message)
     return UNAVAILABLE
   }
   if (
     error instanceof FolderError ||
-    error instanceof ListRefused ||
+    error instanceof InvalidListError ||
     error instanceof NetworkKeyError ||
     error instanceof CertificateError
   ) {

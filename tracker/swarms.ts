@@ -1,17 +1,17 @@
-// skep swarms: lists swarms, shows one with its peers, and watches them, by typed calls with a token that
-// reads. Tables for people, JSON for programs. Refuses: to change anything.
+// Implements `skep swarms`, which lists, shows and watches swarms through the gRPC/Connect API with a
+// read-only token. Output is a table, or JSON with `--json`.
 
 import { Code } from '@connectrpc/connect'
 import { type Command, newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
 import { complain } from '@skep/cli/complain.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
-import { addGiven, givenOf, servedWith } from './client/given.ts'
+import { addConnectionFlags, authenticatedService, connectionOptionsOf } from './client/given.ts'
 import { type Listing, listSwarms, ORDERS, watchList } from './client/list.ts'
 import { CallError } from './client/service.ts'
 import { showSwarm } from './client/show.ts'
 
-/** Words that may follow the command: for completion. */
+/** Subcommands and flags for shell completion. */
 export const SWARMS_WORDS = [
   ...['list', 'show', '--json', '--watch', '--filter', '--sort', '--reverse', '--limit'],
   ...['--http', '--token-file', '--data-dir'],
@@ -51,7 +51,7 @@ export async function swarmsCommand(args: string[]): Promise<number> {
 }
 
 const commandOf = (program: Command, name: string, summary: string): Command =>
-  addGiven(program.command(name).description(summary))
+  addConnectionFlags(program.command(name).description(summary))
     .option('--watch', 'Go on showing what changes, until Ctrl-C.')
     .option('--json', 'Print JSON instead of a table; with --watch a line for each change.')
     .exitOverride()
@@ -59,18 +59,21 @@ const commandOf = (program: Command, name: string, summary: string): Command =>
     .showSuggestionAfterError(true)
     .allowExcessArguments(false)
 
-type Run = (service: Awaited<ReturnType<typeof servedWith>>, signal: AbortSignal) => Promise<number>
+type Run = (service: Awaited<ReturnType<typeof authenticatedService>>, signal: AbortSignal) => Promise<number>
 
 async function run(command: Command, call: Run): Promise<number> {
-  const given = givenOf(command, process.env)
+  const connection = connectionOptionsOf(command, process.env)
   try {
-    // Only who watches has something to end in good order.
+    // Only `--watch` needs to handle signals for a clean exit.
     const { signal } = new AbortController()
-    return await call(await servedWith(given, 'read'), command.opts().watch ? catchSignals().opening : signal)
+    return await call(
+      await authenticatedService(connection, 'read'),
+      command.opts().watch ? catchSignals().opening : signal,
+    )
   } catch (error) {
     if (!(error instanceof CallError)) throw error
-    const wrong = error.code === Code.Unauthenticated && !error.message.startsWith('no token')
-    complain(wrong ? `${error.message}. The token is from ${given.source}` : error.message)
+    const tokenRejected = error.code === Code.Unauthenticated && !error.message.startsWith('no token')
+    complain(tokenRejected ? `${error.message}. The token is from ${connection.source}` : error.message)
     return error.exitCode
   }
 }

@@ -18,11 +18,11 @@ import { REAL_CLOCK } from '../../operator/kube/clock.ts'
 import { elect } from '../../operator/kube/elect.ts'
 import { openKube } from '../../operator/kube/kube.ts'
 import type { KubeObject } from '../../operator/model/ports.ts'
-import { settle } from '../../operator/model/settle.ts'
+import { withDefaults } from '../../operator/model/settle.ts'
 import type { TrackerBackup, TrackerCluster } from '../../operator/model/types.ts'
 import { observe } from '../../operator/observe.ts'
 import { reconcile } from '../../operator/reconcile.ts'
-import { wokenBy } from '../../operator/work.ts'
+import { keysToReconcile } from '../../operator/work.ts'
 import type { World } from '../../operator/world.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
 
@@ -130,7 +130,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
 
   test('Jobs and CronJobs are taken as they are', async () => {
     const cluster = await create('jobs', RICH)
-    const s = settle(cluster.spec, '0.4.0')
+    const s = withDefaults(cluster.spec, '0.4.0')
     const backup = {
       apiVersion: 'skep.dev/v1alpha1',
       kind: 'TrackerBackup',
@@ -229,10 +229,10 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     await create('woken', {})
     const marks = new Map<string, string>()
     const change = () => ({ type: 'put' as const, object: api.cached('TrackerCluster', 'default', 'woken')! })
-    assert.equal(wokenBy('TrackerCluster', change(), marks).length, 1)
+    assert.equal(keysToReconcile('TrackerCluster', change(), marks).length, 1)
     await server.kubectl(['patch', 'tc', 'woken', '--type=merge', '-p', '{"spec":{"replicas":5}}'])
     await until(() => api.cached('TrackerCluster', 'default', 'woken')?.metadata.generation === 2)
-    assert.equal(wokenBy('TrackerCluster', change(), marks).length, 1)
+    assert.equal(keysToReconcile('TrackerCluster', change(), marks).length, 1)
     // Definitions made a moment ago: the server says 429 until it has a store for them, and is asked again.
     assert.deepEqual(
       errors.filter((error) => !error.includes('storage is (re)initializing')),

@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { xdpFaultOf } from '../../operator/members.ts'
+import { xdpErrorOf } from '../../operator/members.ts'
 import type { TrackerConfig } from '../../tracker/config/shape.ts'
 import { udpWarnings } from '../../tracker/opening/parts.ts'
 
 const understood = (udpEngine: string, queues: number, why = ''): string | null => {
   const config = { udpEngine, udpInterface: 'eth0', udpPort: 6969, udpWorkers: 2 } as TrackerConfig
   const udp = { receiveBufferBytes: [], xdp: { queues, faults: [] }, ports: { proxiedUdp: 5557 } }
-  return xdpFaultOf(udpWarnings(config, udp, why))
+  return xdpErrorOf(udpWarnings(config, udp, why))
 }
 
 test('the operator understands what a replica says of AF_XDP', () => {

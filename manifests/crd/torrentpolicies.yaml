@@ -67,7 +67,7 @@ spec:
                 - list
               properties:
                 clusterName:
-                  description: A TrackerCluster of the same namespace. Fixed.
+                  description: Name of a TrackerCluster in the same namespace. Immutable.
                   type: string
                   pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                   maxLength: 253
@@ -75,8 +75,8 @@ spec:
                     - rule: self == oldSelf
                       message: spec.clusterName is fixed
                 list:
-                  description: "Allow: only these torrents are tracked. Deny: these are refused. One policy a list and cluster.
-                    Fixed."
+                  description: "List type: Allow (only the listed torrents are tracked) or Deny (the listed torrents are
+                    rejected). A cluster can have one policy of each type. Immutable."
                   type: string
                   enum:
                     - Allow
@@ -85,7 +85,8 @@ spec:
                     - rule: self == oldSelf
                       message: spec.list is fixed
                 infoHashes:
-                  description: Hexadecimal, base32 or magnet links, up to 10000; together with infoHashesFrom.
+                  description: Info hashes in hexadecimal or base32, or magnet links. At most 10000 entries. They are combined
+                    with those from infoHashesFrom.
                   type: array
                   x-kubernetes-list-type: atomic
                   items:
@@ -94,7 +95,7 @@ spec:
                     maxLength: 4096
                   maxItems: 10000
                 infoHashesFrom:
-                  description: A ConfigMap of the same namespace whose values are lists, an info_hash a line.
+                  description: A ConfigMap in the same namespace whose values list info hashes, one per line.
                   type: object
                   required:
                     - configMapName
@@ -156,13 +157,13 @@ spec:
                           - "False"
                           - Unknown
                       reason:
-                        description: One word, for programs.
+                        description: Machine-readable reason for the condition, in CamelCase.
                         type: string
                       message:
-                        description: A sentence, for people.
+                        description: Human-readable details about the condition.
                         type: string
                       lastTransitionTime:
-                        description: "RFC 3339: when `status` last changed."
+                        description: Time at which the condition's status last changed, in RFC 3339 format.
                         type: string
                       observedGeneration:
                         description: The generation of the resource that this was written for.

@@ -99,16 +99,16 @@ spec:
               type: object
               properties:
                 replicas:
-                  description: Pods that answer clients, 1 to 32; any number serves. Voters are the largest odd number up to
-                    maxVoters. Default 3.
+                  description: Number of tracker pods, from 1 to 32. All replicas serve clients. The largest odd number of them
+                    that does not exceed maxVoters are Raft voters, and the rest are learners. Defaults to 3.
                   type: integer
                   format: int32
                   default: 3
                   minimum: 1
                   maximum: 32
                 maxVoters:
-                  description: "Most replicas that vote: 1, 3, 5 or 7. More votes bear more losses and make each change slower.
-                    Default 5."
+                  description: "Maximum number of Raft voters: 1, 3, 5 or 7. More voters tolerate more failures but increase
+                    write latency. Defaults to 5."
                   type: integer
                   format: int32
                   default: 5
@@ -118,14 +118,14 @@ spec:
                     - rule: self % 2 == 1
                       message: "spec.maxVoters must be odd: one more than an odd number bears no more losses"
                 tolerateFailures:
-                  description: "Replicas that may be lost at once without losing service, 0 to 3; n asks for 2n+1 replicas and
-                    voters. Default: unsaid."
+                  description: Number of simultaneous replica failures that the cluster must tolerate, from 0 to 3. A value of n
+                    requires at least 2n+1 replicas and voters. If unset, no minimum is enforced.
                   type: integer
                   format: int32
                   minimum: 0
                   maximum: 3
                 image:
-                  description: The image of the replicas; its tag is their version.
+                  description: Container image of the replicas. The tag determines their version.
                   type: object
                   properties:
                     repository:
@@ -143,7 +143,7 @@ spec:
                         - Never
                       default: IfNotPresent
                     pullSecrets:
-                      description: Names of secrets in the same namespace. Default none.
+                      description: Names of image pull Secrets in the same namespace.
                       type: array
                       x-kubernetes-list-type: atomic
                       items:
@@ -153,7 +153,7 @@ spec:
                   default:
                     pullPolicy: IfNotPresent
                 storage:
-                  description: The volume of each replica.
+                  description: Persistent volume of each replica.
                   type: object
                   properties:
                     size:
@@ -171,7 +171,8 @@ spec:
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                     retention:
-                      description: What becomes of volumes when the resource is deleted or the cluster shrinks. Default Retain.
+                      description: Whether volumes are kept (Retain) or deleted (Delete) when the TrackerCluster is deleted or
+                        scaled down. Defaults to Retain.
                       type: string
                       enum:
                         - Retain
@@ -189,7 +190,7 @@ spec:
                       message: "spec.storage.className is fixed: volumes cannot move; back up, and restore into a new cluster"
                       fieldPath: .className
                 services:
-                  description: How clients reach the cluster; UDP and HTTP are Services of their own.
+                  description: Services through which clients reach the cluster. UDP and HTTP have separate Services.
                   type: object
                   properties:
                     udp:
@@ -197,7 +198,7 @@ spec:
                       type: object
                       properties:
                         type:
-                          description: Default LoadBalancer.
+                          description: Service type. Defaults to LoadBalancer.
                           type: string
                           enum:
                             - ClusterIP
@@ -205,18 +206,20 @@ spec:
                             - LoadBalancer
                           default: LoadBalancer
                         nodePort:
-                          description: "Port of a node, 1 to 65535 as the API server allows it. Default: chosen by the API server."
+                          description: Node port of a NodePort or LoadBalancer Service. It must be in the API server's node port range.
+                            If unset, the API server allocates one.
                           type: integer
                           format: int32
                           minimum: 1
                           maximum: 65535
                         annotations:
-                          description: Of the Service object; most load balancers are configured by these. Default none.
+                          description: Annotations for the Service, typically used to configure the load balancer.
                           type: object
                           additionalProperties:
                             type: string
                         externalTrafficPolicy:
-                          description: Local keeps the clients' addresses, which a tracker hands out; Cluster hides them. Default Local.
+                          description: External traffic policy of the Service. Local preserves client IP addresses, which the tracker
+                            returns to other peers. Cluster hides them. Defaults to Local.
                           type: string
                           enum:
                             - Local
@@ -226,7 +229,8 @@ spec:
                           description: As in a Service; cannot be changed later.
                           type: string
                         loadBalancerSourceRanges:
-                          description: Networks that may come in, where the load balancer supports it. Default all.
+                          description: Client networks that the load balancer admits, in CIDR notation, if it supports this. By default
+                            all are admitted.
                           type: array
                           x-kubernetes-list-type: atomic
                           items:
@@ -254,7 +258,7 @@ spec:
                       type: object
                       properties:
                         type:
-                          description: Default LoadBalancer.
+                          description: Service type. Defaults to LoadBalancer.
                           type: string
                           enum:
                             - ClusterIP
@@ -262,18 +266,20 @@ spec:
                             - LoadBalancer
                           default: LoadBalancer
                         nodePort:
-                          description: "Port of a node, 1 to 65535 as the API server allows it. Default: chosen by the API server."
+                          description: Node port of a NodePort or LoadBalancer Service. It must be in the API server's node port range.
+                            If unset, the API server allocates one.
                           type: integer
                           format: int32
                           minimum: 1
                           maximum: 65535
                         annotations:
-                          description: Of the Service object; most load balancers are configured by these. Default none.
+                          description: Annotations for the Service, typically used to configure the load balancer.
                           type: object
                           additionalProperties:
                             type: string
                         externalTrafficPolicy:
-                          description: Local keeps the clients' addresses, which a tracker hands out; Cluster hides them. Default Local.
+                          description: External traffic policy of the Service. Local preserves client IP addresses, which the tracker
+                            returns to other peers. Cluster hides them. Defaults to Local.
                           type: string
                           enum:
                             - Local
@@ -283,7 +289,8 @@ spec:
                           description: As in a Service; cannot be changed later.
                           type: string
                         loadBalancerSourceRanges:
-                          description: Networks that may come in, where the load balancer supports it. Default all.
+                          description: Client networks that the load balancer admits, in CIDR notation, if it supports this. By default
+                            all are admitted.
                           type: array
                           x-kubernetes-list-type: atomic
                           items:
@@ -302,8 +309,8 @@ spec:
                             - rule: self != 5560 && self != 8169
                               message: "spec.services.http.port: 5560 and 8169 are taken by the replicas themselves"
                         trustedProxies:
-                          description: Networks of proxies whose X-Forwarded-For is believed, such as the Ingress controller's pods.
-                            Default none.
+                          description: Networks of proxies whose X-Forwarded-For header is trusted, in CIDR notation, such as the
+                            Ingress controller's pod network. By default no proxy is trusted.
                           type: array
                           x-kubernetes-list-type: atomic
                           items:
@@ -320,18 +327,19 @@ spec:
                           message: "spec.services.http.nodePort: a Service of type ClusterIP has none"
                           fieldPath: .nodePort
                     perReplica:
-                      description: "An address of its own for each replica, beside the common ones: announce URLs as tiers."
+                      description: Additional Services that give each replica its own address, for use as announce URL tiers (BEP
+                        12).
                       type: object
                       properties:
                         enabled:
-                          description: "A Service a replica for UDP and one for HTTP, of the same types as the common ones. While its
-                            replica does not answer, a Service leads to another one. Default false: of type
-                            LoadBalancer each has its price."
+                          description: Create a UDP and an HTTP Service for each replica, of the same types as the shared Services.
+                            While a replica is unavailable, its Services fail over to another replica.
+                            Defaults to false, because each LoadBalancer Service may incur a cost.
                           type: boolean
                           default: false
                         annotations:
-                          description: Of each of these Services; $(ORDINAL) in a value is the number of the replica, for addresses and
-                            host names. Default none.
+                          description: Annotations for each per-replica Service. $(ORDINAL) in a value is replaced with the replica's
+                            ordinal, for example to assign addresses or host names.
                           type: object
                           additionalProperties:
                             type: string
@@ -346,16 +354,18 @@ spec:
                       externalTrafficPolicy: Local
                       port: 8168
                 hostNetwork:
-                  description: "Pods use their node's network, one a node: no address translation at all. Default false."
+                  description: Run the pods in the host's network namespace, which avoids all address translation. Each replica
+                    then needs its own node. Defaults to false.
                   type: boolean
                   default: false
                 xdp:
-                  description: More answers a core by AF_XDP, past the nodes' firewall, connection tracking and NetworkPolicies.
+                  description: Serve UDP announces with AF_XDP for higher throughput per core. This traffic bypasses the node's
+                    firewall, connection tracking and NetworkPolicies.
                   type: object
                   properties:
                     interface:
-                      description: "Network interface of the nodes at which announces are taken, such as eth0. It needs hostNetwork,
-                        and containers begin as root for it. Default: none, and ordinary sockets answer."
+                      description: Node network interface on which to receive announces with AF_XDP, such as eth0. Requires
+                        hostNetwork, and the container starts as root. If unset, regular sockets are used.
                       type: string
                       pattern: ^[A-Za-z0-9_][A-Za-z0-9_.@-]*$
                       maxLength: 15
@@ -363,17 +373,18 @@ spec:
                         - rule: self != 'lo'
                           message: "spec.xdp.interface: lo reaches nobody but the node itself"
                 multicast:
-                  description: The cluster is found and asked by multicast on the nodes' link, without an address.
+                  description: Lets clients on the nodes' local network discover and query the cluster by multicast, without
+                    knowing its address.
                   type: object
                   properties:
                     enabled:
-                      description: A sidecar beside each replica, which takes hostNetwork and a node for each replica. Default
-                        false.
+                      description: Run a multicast sidecar next to each replica. This implies hostNetwork and one node per replica.
+                        Defaults to false.
                       type: boolean
                       default: false
                     interface:
-                      description: "Network interface of the nodes, such as eth1; of the same name on each. Default: that of the
-                        default route."
+                      description: Node network interface to listen on, such as eth1. It must have the same name on every node.
+                        Defaults to the interface of the default route.
                       type: string
                       pattern: ^[A-Za-z0-9_][A-Za-z0-9_.@-]*$
                       maxLength: 15
@@ -381,14 +392,14 @@ spec:
                         - rule: self != 'lo'
                           message: "spec.multicast.interface: lo reaches nobody but the node itself"
                     group:
-                      description: "IPv4 group and port, of one cluster on a link only; by IPv6 ff15:: and the same four bytes.
-                        Default 239.192.69.69:5556."
+                      description: "IPv4 multicast group and port. Each cluster on a network link needs its own. The IPv6 group is
+                        ff15:: followed by the same four bytes. Defaults to 239.192.69.69:5556."
                       type: string
                       default: 239.192.69.69:5556
                       pattern: ^(22[4-9]|23[0-9])(\.[0-9]{1,3}){3}:[0-9]{1,5}$
                       maxLength: 21
                     resources:
-                      description: "Requests and limits of the sidecar's container. Default: requests of 20m CPU and 96Mi."
+                      description: Compute resources of the sidecar container. By default it requests 20m CPU and 96Mi of memory.
                       type: object
                       properties:
                         requests:
@@ -405,7 +416,8 @@ spec:
                     enabled: false
                     group: 239.192.69.69:5556
                 networkKey:
-                  description: "The secret from which all traffic between replicas is encrypted. Default: made by the operator."
+                  description: Shared secret from which the keys that encrypt traffic between replicas are derived. If unset,
+                    the operator generates one.
                   type: object
                   properties:
                     secretName:
@@ -418,26 +430,27 @@ spec:
                       type: string
                       maxLength: 253
                 tls:
-                  description: "Encrypted ways in for clients: https, wss, the control API."
+                  description: "TLS for client connections: HTTPS, secure WebSocket and the control API."
                   type: object
                   properties:
                     mode:
-                      description: "optional (plain connections are answered, too), required (only probes and the pod itself speak
-                        plainly) or off, in quotes. Default: optional with a secretName, else off."
+                      description: 'TLS mode: "optional" (plaintext connections are also served), "required" (plaintext is allowed
+                        only for probes and from within the pod) or "off". Quote "off", or YAML parses it as a
+                        boolean. Defaults to "optional" if secretName is set, and to "off" otherwise.'
                       type: string
                       enum:
                         - "off"
                         - optional
                         - required
                     secretName:
-                      description: "A Secret of type kubernetes.io/tls in the same namespace; what changes in it is taken up without
-                        a restart. Default: the operator makes one, <name>-tls, with an authority of its own,
-                        and renews it."
+                      description: Name of a kubernetes.io/tls Secret in the same namespace. Changes to it take effect without a
+                        restart. If unset, the operator creates and renews the Secret <name>-tls, using its
+                        own CA.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                     dnsNames:
-                      description: Further names and addresses in a certificate that the operator makes, up to 32. Default none.
+                      description: Additional DNS names and IP addresses for the operator-generated certificate. At most 32 entries.
                       type: array
                       x-kubernetes-list-type: atomic
                       items:
@@ -446,7 +459,8 @@ spec:
                         maxLength: 253
                       maxItems: 32
                     hsts:
-                      description: Browsers are told to come by https alone from then on (HSTS). Default false.
+                      description: Send the Strict-Transport-Security (HSTS) header, which tells browsers to use only HTTPS.
+                        Defaults to false.
                       type: boolean
                       default: false
                   x-kubernetes-validations:
@@ -458,37 +472,39 @@ spec:
                       message: spec.tls.hsts would lock browsers out where spec.tls.mode is off
                       fieldPath: .hsts
                 replicaTls:
-                  description: Certificates by which replicas know each other, instead of the network key.
+                  description: Mutual TLS between replicas, as an alternative to authentication with the network key.
                   type: object
                   properties:
                     mode:
-                      description: "optional (whoever has the network key gets in, too), required (only who has a certificate does)
-                        or off, in quotes. From off to required it goes by optional, in two roll-outs, and the
-                        same way back. Default: optional with a secretName, else off."
+                      description: 'Replica TLS mode: "optional" (replicas authenticate with a certificate or the network key),
+                        "required" (with a certificate only) or "off". Quote "off", or YAML parses it as a
+                        boolean. A change between "off" and "required" goes through "optional" and takes two
+                        rolling updates. Defaults to "optional" if secretName is set, and to "off" otherwise.'
                       type: string
                       enum:
                         - "off"
                         - optional
                         - required
                     secretName:
-                      description: "A Secret of the same namespace with ca.crt, tls.crt and tls.key, whose certificate is for
-                        *.<name>-replicas.<namespace>.svc. Default: the operator makes one,
-                        <name>-replica-tls, and renews it."
+                      description: Name of a Secret in the same namespace with ca.crt, tls.crt and tls.key. The certificate must be
+                        valid for *.<name>-replicas.<namespace>.svc. If unset, the operator creates and renews
+                        the Secret <name>-replica-tls.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                 tickets:
-                  description: 'Whether clients need a ticket: off (none is looked at), optional (a wrong one is refused) or
-                    required; "off" in quotes, or YAML takes it for a boolean. Default: as `skep ctl settings`
-                    has it, off at first.'
+                  description: 'Whether clients need a passkey: "off" (passkeys are ignored), "optional" (an invalid passkey is
+                    rejected) or "required". Quote "off", or YAML parses it as a boolean. If unset, the value
+                    set with `skep ctl settings` applies, which is initially "off".'
                   type: string
                   enum:
                     - "off"
                     - optional
                     - required
                 denyNetworks:
-                  description: "Networks whose clients get no answer, such as 192.0.2.0/24, up to 1000; [] for none. Default: as
-                    `skep ctl access networks` has it, so a list that is left out again stays in force."
+                  description: Client networks that the tracker does not serve, in CIDR notation such as 192.0.2.0/24. At most
+                    1000 entries; [] clears the list. If unset, the list is managed with `skep ctl access
+                    networks`, so removing this field leaves the current list active.
                   type: array
                   x-kubernetes-list-type: atomic
                   items:
@@ -497,16 +513,16 @@ spec:
                     maxLength: 50
                   maxItems: 1000
                 consistency:
-                  description: "When a change is answered: committed (a majority has it on disk) or relaxed (before). Default
-                    committed."
+                  description: 'When the tracker responds to a request that changes state: "committed" (after a majority of
+                    voters has written it to disk) or "relaxed" (without waiting for the commit). Defaults to
+                    "committed".'
                   type: string
                   enum:
                     - committed
                     - relaxed
                   default: committed
                 keepalive:
-                  description: Time between signs of life of the leader, a duration such as 500ms or 1s, from 50ms to 1m.
-                    Default 1s.
+                  description: Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms. Defaults to 1s.
                   type: string
                   default: 1s
                   pattern: ^([0-9]+(ms|s|m))+$
@@ -515,14 +531,16 @@ spec:
                     - rule: duration(self) >= duration('50ms') && duration(self) <= duration('1m')
                       message: spec.keepalive must be a duration from 50ms to 1m
                 missed:
-                  description: Keepalives without which a leader is taken for dead, 2 to 100. Default 2.
+                  description: Number of missed heartbeats after which the leader is considered failed, from 2 to 100. Together
+                    with keepalive, it determines the election timeout. Defaults to 2.
                   type: integer
                   format: int32
                   default: 2
                   minimum: 2
                   maximum: 100
                 memory:
-                  description: Room of the swarm table of each replica, a quantity such as 512Mi; fixed at birth. Default 512Mi.
+                  description: Memory for each replica's swarm table, as a quantity such as 512Mi. Immutable after the cluster
+                    has bootstrapped. Defaults to 512Mi.
                   type: string
                   default: 512Mi
                   pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
@@ -540,13 +558,13 @@ spec:
                     - "off"
                   default: auto
                 preferHighest:
-                  description: "Leadership goes back to the highest replica that has caught up. Default false: it stays where it
-                    is."
+                  description: Transfer leadership back to the highest-ranked replica once it has caught up. Defaults to false,
+                    which leaves leadership where it is.
                   type: boolean
                   default: false
                 options:
-                  description: Further options of `skep tracker` by name, without dashes; those that the operator sets itself
-                    are refused. Default none.
+                  description: Additional `skep tracker` options, keyed by flag name without the leading dashes. Options that
+                    the operator manages are rejected.
                   type: object
                   additionalProperties:
                     type: string
@@ -567,54 +585,54 @@ spec:
                         'allow-list', 'deny-list', 'trusted-proxies', 'config'])"
                       message: spec.options names an option that the operator sets itself, mostly by a field of its own
                 purgeOnDelete:
-                  description: When the resource is deleted, replicas delete their log and snapshots before their pods go.
-                    Default false.
+                  description: Erase each replica's Raft log and snapshots from its volume when the TrackerCluster is deleted.
+                    Defaults to false.
                   type: boolean
                   default: false
                 autoscaling:
-                  description: "The operator chooses the number of replicas by load. Default: it does not, and replicas is the
-                    number."
+                  description: Scales the number of replicas with the announce rate. If unset, the cluster has the fixed size
+                    given by replicas.
                   type: object
                   properties:
                     min:
-                      description: Fewest replicas. Default 3.
+                      description: Minimum number of replicas. Defaults to 3.
                       type: integer
                       format: int32
                       default: 3
                       minimum: 1
                       maximum: 32
                     max:
-                      description: Most replicas. Default 9.
+                      description: Maximum number of replicas. Defaults to 9.
                       type: integer
                       format: int32
                       default: 9
                       minimum: 1
                       maximum: 32
                     announcesPerSecondPerReplica:
-                      description: Announces a second that one replica is to bear; above it one is added, well below it one is
-                        taken. Default 20000.
+                      description: Target announce rate per replica. The cluster scales up when the rate is above the target and
+                        down when it is well below. Defaults to 20000.
                       type: integer
                       format: int32
                       default: 20000
                       minimum: 1
                       maximum: 100000000
                     memoryPercent:
-                      description: Share of the table's room above which status warns that memory, not replicas, is short, percent.
-                        Default 85.
+                      description: Swarm table usage, in percent, above which the status warns that the cluster needs more memory
+                        rather than more replicas. Defaults to 85.
                       type: integer
                       format: int32
                       default: 85
                       minimum: 1
                       maximum: 100
                     upAfterSeconds:
-                      description: How long the load has to be high before a replica is added, seconds. Default 30.
+                      description: Seconds that the load must stay high before scaling up. Defaults to 30.
                       type: integer
                       format: int32
                       default: 30
                       minimum: 0
                       maximum: 86400
                     downAfterSeconds:
-                      description: How long the load has to be low before one is taken, seconds. Default 300.
+                      description: Seconds that the load must stay low before scaling down. Defaults to 300.
                       type: integer
                       format: int32
                       default: 300
@@ -625,8 +643,8 @@ spec:
                       message: spec.autoscaling.min is above spec.autoscaling.max
                       fieldPath: .min
                 resources:
-                  description: "Requests and limits of the tracker's container, as in any pod. Default: requests of 100m CPU and
-                    the memory it may take."
+                  description: Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory plus
+                    256Mi of memory.
                   type: object
                   properties:
                     requests:
@@ -640,11 +658,12 @@ spec:
                       additionalProperties:
                         x-kubernetes-int-or-string: true
                 topologySpread:
-                  description: Whether replicas have to, or had better, be on different nodes and zones.
+                  description: How replicas are spread across nodes and zones.
                   type: object
                   properties:
                     nodes:
-                      description: "Required: no two replicas on one node; Preferred: if it can be; Off. Default Preferred."
+                      description: "Spreading across nodes: Required (at most one replica per node), Preferred (best effort) or Off.
+                        Defaults to Preferred."
                       type: string
                       enum:
                         - Required
@@ -663,7 +682,7 @@ spec:
                     nodes: Preferred
                     zones: Preferred
                 pod:
-                  description: What else the pods are to have.
+                  description: Additional settings for the replica pods.
                   type: object
                   properties:
                     labels:
@@ -682,7 +701,7 @@ spec:
                       additionalProperties:
                         type: string
                     tolerations:
-                      description: As in a pod.
+                      description: Tolerations for the pods.
                       type: array
                       x-kubernetes-list-type: atomic
                       items:
@@ -690,7 +709,7 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       maxItems: 64
                     affinity:
-                      description: As in a pod; replaces the operator's own.
+                      description: Affinity rules for the pods. They replace the anti-affinity that the operator generates.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     priorityClassName:
@@ -703,15 +722,16 @@ spec:
                       description: "As in a pod; replicas never call the Kubernetes API. Default: one is made."
                       type: string
                     terminationGracePeriodSeconds:
-                      description: Time from a stop's beginning to the kill, seconds, at least drainSeconds + 10. Default 60.
+                      description: Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10.
+                        Defaults to 60.
                       type: integer
                       format: int32
                       default: 60
                       minimum: 10
                       maximum: 3600
                     drainSeconds:
-                      description: How long a stopping replica goes on answering, for balancers to notice, seconds, 0 to 600.
-                        Default 5.
+                      description: Seconds that a terminating replica keeps serving while load balancers stop routing to it, from 0
+                        to 600. Defaults to 5.
                       type: integer
                       format: int32
                       default: 5
@@ -725,11 +745,11 @@ spec:
                       message: spec.pod.terminationGracePeriodSeconds must be at least spec.pod.drainSeconds and 10
                       fieldPath: .terminationGracePeriodSeconds
                 paused:
-                  description: The operator changes nothing but status. Default false.
+                  description: Pause reconciliation. The operator only updates the status. Defaults to false.
                   type: boolean
                   default: false
                 hibernated:
-                  description: All pods are stopped, all volumes stay. Default false.
+                  description: Stop all pods but keep their volumes. Defaults to false.
                   type: boolean
                   default: false
                 rollout:
@@ -737,11 +757,12 @@ spec:
                   type: object
                   properties:
                     surge:
-                      description: While pods are replaced, one more replica serves. Default false.
+                      description: Run one extra replica during a rolling update. Defaults to false.
                       type: boolean
                       default: false
                     settleSeconds:
-                      description: How long a new pod must have been ready before the next one goes, seconds, 0 to 3600. Default 5.
+                      description: Seconds that an updated pod must be ready before the next pod is replaced, from 0 to 3600.
+                        Defaults to 5.
                       type: integer
                       format: int32
                       default: 5
@@ -751,29 +772,30 @@ spec:
                     surge: false
                     settleSeconds: 5
                 replaceAfterSeconds:
-                  description: How long a replica may be silent before it is replaced in place with an empty volume, seconds, 30
-                    to 86400. Default 300.
+                  description: Seconds that a replica may be unreachable before the operator recreates it with an empty volume,
+                    from 30 to 86400. Defaults to 300.
                   type: integer
                   format: int32
                   default: 300
                   minimum: 30
                   maximum: 86400
                 restoreFrom:
-                  description: A backup that the new cluster begins with; looked at only before birth, and fixed from then on.
+                  description: Backup to initialize a new cluster from. Used only at bootstrap and immutable afterwards.
                   type: object
                   properties:
                     backup:
-                      description: A TrackerBackup of the same namespace; its last good file is taken, or `file`.
+                      description: Name of a TrackerBackup in the same namespace. Its latest successful backup is restored unless
+                        file is set.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                     claimName:
-                      description: A claim with snapshot files, instead of `backup`.
+                      description: Name of a PersistentVolumeClaim that holds backup files. Mutually exclusive with backup.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                     file:
-                      description: "Path of the file in the volume. Default: the newest."
+                      description: Path of the backup file within the volume. Defaults to the newest file.
                       type: string
                       maxLength: 1024
                   x-kubernetes-validations:
@@ -877,30 +899,31 @@ spec:
                           - "False"
                           - Unknown
                       reason:
-                        description: One word, for programs.
+                        description: Machine-readable reason for the condition, in CamelCase.
                         type: string
                       message:
-                        description: A sentence, for people.
+                        description: Human-readable details about the condition.
                         type: string
                       lastTransitionTime:
-                        description: "RFC 3339: when `status` last changed."
+                        description: Time at which the condition's status last changed, in RFC 3339 format.
                         type: string
                       observedGeneration:
                         description: The generation of the resource that this was written for.
                         type: integer
                         format: int64
                 clusterID:
-                  description: 32 hexadecimal digits; written once at birth. As long as it stands no pod can create a cluster.
+                  description: Cluster ID of 32 hexadecimal digits, assigned at bootstrap. While it is set, no pod can bootstrap
+                    a new cluster.
                   type: string
                 leader:
-                  description: "The pod that leads; absent: none known."
+                  description: Name of the pod that is the Raft leader. Absent if no leader is known.
                   type: string
                 term:
                   description: "Raft term: how many elections there were."
                   type: integer
                   format: int64
                 replicas:
-                  description: Pods that are there, for the scale subresource.
+                  description: Current number of pods. Used by the scale subresource.
                   type: integer
                   format: int64
                 readyReplicas:
@@ -912,11 +935,11 @@ spec:
                   type: integer
                   format: int64
                 wishedReplicas:
-                  description: Replicas that are aimed at now; with autoscaling the operator's own choice.
+                  description: Desired number of replicas. With autoscaling, the operator chooses it.
                   type: integer
                   format: int64
                 selector:
-                  description: Label selector of the pods, for the scale subresource.
+                  description: Label selector for the pods. Used by the scale subresource.
                   type: string
                 announcesPerSecond:
                   description: Announces that all replicas answer a second, of late.
@@ -930,7 +953,7 @@ spec:
                   type: integer
                   format: int64
                 version:
-                  description: Oldest version that runs.
+                  description: Oldest version among the running replicas.
                   type: string
                 members:
                   description: Each member, as Raft knows it.
@@ -946,10 +969,10 @@ spec:
                       - ready
                     properties:
                       name:
-                        description: Of pod and member alike.
+                        description: Name of the member, which is also the name of its pod.
                         type: string
                       id:
-                        description: "Raft ID, decimal: it does not fit a float in every language."
+                        description: Raft member ID. It is a decimal string because it may exceed the precision of a JSON number.
                         type: string
                       role:
                         description: What it is in the Raft group.
@@ -966,7 +989,7 @@ spec:
                         description: Whether it answers clients.
                         type: boolean
                       lag:
-                        description: "Entries that it lacks; absent: not known."
+                        description: Number of log entries that the member is behind the leader. Absent if unknown.
                         type: integer
                         format: int64
                       version:
@@ -976,10 +999,11 @@ spec:
                         description: Node of the pod.
                         type: string
                       silentSince:
-                        description: Since when neither the operator nor the leader has heard of it, RFC 3339.
+                        description: Time since which neither the operator nor the leader has heard from the member, in RFC 3339
+                          format.
                         type: string
                       detail:
-                        description: Why it is not as it should be.
+                        description: Explanation of why the member is not healthy.
                         type: string
                 lastStep:
                   description: What the operator did last, and why.
@@ -1002,21 +1026,22 @@ spec:
                       description: A sentence, for people.
                       type: string
                     fingerprint:
-                      description: Hash of the step and of what was observed when it was chosen.
+                      description: Hash of the step and of the observed state in which it was chosen.
                       type: string
                     count:
-                      description: How often it was chosen in a row without any change that could be seen.
+                      description: Number of consecutive times that the step was chosen without any observable change.
                       type: integer
                       format: int64
                     at:
-                      description: RFC 3339.
+                      description: Time of the step, in RFC 3339 format.
                       type: string
                 autoscaling:
                   description: What the load said lately.
                   type: object
                   properties:
                     highSince:
-                      description: "Since when the load has been high or low, RFC 3339; absent: it is neither."
+                      description: Time since which the load has been above the scale-up threshold, in RFC 3339 format. Absent if it
+                        is not.
                       type: string
                     lowSince:
                       description: "Since when the load has been low, RFC 3339; absent: it is not."
@@ -1029,7 +1054,7 @@ spec:
                   type: object
                   properties:
                     rotation:
-                      description: Value of the annotation that was carried out last, or is being.
+                      description: Value of the skep.dev/rotate-key annotation for the current or last rotation.
                       type: string
                     phase:
                       description: How far it is.
@@ -1059,25 +1084,26 @@ spec:
                         - Done
                         - Refused
                     accepted:
-                      description: Value of the annotation.
+                      description: Value of the skep.dev/recover annotation that requested the recovery.
                       type: string
                     survivor:
-                      description: "Ordinal of the replica that the cluster goes on from; absent: nobody has any data, an empty
-                        cluster is born."
+                      description: Ordinal of the replica that the cluster is recovered from. Absent if no replica has data, in
+                        which case an empty cluster is bootstrapped.
                       type: integer
                       format: int64
                     size:
-                      description: Pods before.
+                      description: Number of pods before the recovery.
                       type: integer
                       format: int64
                     message:
                       description: A sentence, for people.
                       type: string
                 surge:
-                  description: One more replica than wished serves until a rollout is over.
+                  description: True while an extra replica is running for a rolling update.
                   type: boolean
                 waiting:
-                  description: "What is waited for, and since when: the same for long is Stalled."
+                  description: What the operator is waiting for, and since when. Waiting too long for the same reason sets the
+                    Stalled condition.
                   type: object
                   required:
                     - reason

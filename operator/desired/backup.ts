@@ -1,38 +1,42 @@
-// What a TrackerBackup owns: the claim that its files are on (if none is named), and a Job for one snapshot
-// or a CronJob for many. The Job asks a replica for the table over the control API and deletes older files
-// after a good one. Refuses: to delete the claim with the backup: backups outlive what they were made of, and
-// by whom.
+// Builds the objects for a TrackerBackup: a claim for the files (unless the spec names one), and a Job or,
+// with a schedule, a CronJob. The Job downloads the swarm table from a replica's control API and prunes old
+// files after a successful backup. The claim has no owner reference, so backups outlive both the cluster and
+// the TrackerBackup.
 
 import { BACKUP_LABEL, labels, ownedBy } from '../model/labels.ts'
 import { accountName, CONTROL_PORT, podName, replicasName } from '../model/names.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { Settled } from '../model/settle.ts'
+import type { ResolvedSpec } from '../model/settle.ts'
 import type { TrackerBackup, TrackerCluster } from '../model/types.ts'
 import { PUBLIC_CERTIFICATE, publicCertificate } from './certificates.ts'
 import { KEY_FOLDER } from './config.ts'
 import { BACKUP_FOLDER, jobPod, keySource } from './jobs.ts'
 
-const KEEP = 7
+const DEFAULT_KEEP = 7
 export const SIZE = '10Gi'
-/** A snapshot that takes longer has failed, seconds. */
+/** Time limit for a backup Job. */
 const DEADLINE_SECONDS = 3600
 
 export const backupClaim = ({ metadata, spec }: TrackerBackup): string =>
   spec.storage.claimName ?? `${metadata.name}-backup`
 
-const marks = ({ metadata, spec }: TrackerBackup): Record<string, string> => ({
+const backupLabels = ({ metadata, spec }: TrackerBackup): Record<string, string> => ({
   ...labels(spec.clusterName, 'backup'),
   [BACKUP_LABEL]: metadata.name,
 })
 
-/** null: one is named in the specification. */
+/** Returns the claim to create, or null if the spec names an existing one. */
 export const backupVolume = (backup: TrackerBackup): KubeObject | null => {
   const { storage } = backup.spec
   if (storage.claimName !== undefined) return null
   return {
     apiVersion: 'v1',
     kind: 'PersistentVolumeClaim',
-    metadata: { name: backupClaim(backup), namespace: backup.metadata.namespace, labels: marks(backup) },
+    metadata: {
+      name: backupClaim(backup),
+      namespace: backup.metadata.namespace,
+      labels: backupLabels(backup),
+    },
     spec: {
       accessModes: ['ReadWriteOnce'],
       ...(storage.className === undefined ? {} : { storageClassName: storage.className }),
@@ -41,25 +45,25 @@ export const backupVolume = (backup: TrackerBackup): KubeObject | null => {
   }
 }
 
-/** `size`: replicas that may be asked; the first that answers gives the table. */
+/** Returns the backup Job or CronJob. It tries the `size` replicas in turn until one returns a snapshot. */
 export const backupRun = (
   backup: TrackerBackup,
   cluster: TrackerCluster,
-  s: Settled,
+  s: ResolvedSpec,
   size: number,
 ): KubeObject => {
   const { name, namespace } = backup.metadata
   const metadata = {
     name: `${name}-backup`,
     namespace,
-    labels: marks(backup),
+    labels: backupLabels(backup),
     ownerReferences: ownedBy(backup),
   }
   const job = {
     backoffLimit: 2,
     activeDeadlineSeconds: DEADLINE_SECONDS,
     template: {
-      metadata: { labels: marks(backup) },
+      metadata: { labels: backupLabels(backup) },
       spec: jobPod(s, {
         args: argsOf(backup, s, size),
         account: s.pod.serviceAccountName ?? accountName(cluster.metadata.name),
@@ -78,22 +82,22 @@ export const backupRun = (
       schedule: backup.spec.schedule,
       timeZone: 'Etc/UTC',
       suspend: backup.spec.suspend ?? false,
-      // Two at once would write the same volume, and the second would say nothing new.
+      // Concurrent runs would write to the same volume and produce redundant snapshots.
       concurrencyPolicy: 'Forbid',
       startingDeadlineSeconds: 600,
       successfulJobsHistoryLimit: 2,
       failedJobsHistoryLimit: 2,
-      jobTemplate: { metadata: { labels: marks(backup) }, spec: job },
+      jobTemplate: { metadata: { labels: backupLabels(backup) }, spec: job },
     },
   }
 }
 
-const argsOf = (backup: TrackerBackup, s: Settled, size: number): readonly string[] => {
+const argsOf = (backup: TrackerBackup, s: ResolvedSpec, size: number): readonly string[] => {
   const cluster = backup.spec.clusterName
   const { namespace } = backup.metadata
   const hosts = Array.from(
     { length: Math.max(1, size) },
-    // The highest first: the lowest is most often the leader, which has enough to do.
+    // Try the highest ordinal first. The lowest is usually the leader, which is the busiest replica.
     (_, i) => `${podName(cluster, size - 1 - i)}.${replicasName(cluster)}.${namespace}.svc`,
   )
   return [
@@ -102,14 +106,14 @@ const argsOf = (backup: TrackerBackup, s: Settled, size: number): readonly strin
     '--folder',
     BACKUP_FOLDER,
     '--keep',
-    String(backup.spec.keep ?? KEEP),
+    String(backup.spec.keep ?? DEFAULT_KEEP),
     '--cluster',
     cluster,
     '--control-port',
     String(CONTROL_PORT),
     '--network-key-file',
     `${KEY_FOLDER}/network.key`,
-    // Known by the certificate itself: its names may be those of clients alone.
+    // Pin the server certificate itself, because it may only list the names that external clients use.
     ...(s.tls.mode === 'off' ? [] : ['--ca', PUBLIC_CERTIFICATE]),
     ...hosts.flatMap((host) => ['--replica', host]),
   ]

@@ -1,47 +1,53 @@
-// Certificates of a cluster: the Secrets that the operator makes, and how pods get them: as files, which the
-// tracker follows, so that new ones count without a restart. Clients and replicas have authorities of their
-// own: whoever may answer clients is no member of the cluster by that. The authority's key stays in the
-// Secret and is mounted nowhere. Refuses: chance and clocks; who makes a certificate is an argument.
+// Builds a cluster's certificate Secrets and the volumes and flags that give them to pods. The tracker
+// watches the mounted files, so renewal needs no restart. Client-facing and replica TLS use separate CAs, so
+// a server certificate does not grant cluster membership. The CA key stays in the Secret and is never
+// mounted. The clock and the certificate issuer are passed in.
 
 import type { CertificatePurpose } from '../model/facts.ts'
 import { NAMES_ANNOTATION, owned, RENEW_ANNOTATION } from '../model/labels.ts'
 import { certificateName, httpName, replicasName } from '../model/names.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { Settled } from '../model/settle.ts'
+import type { ResolvedSpec } from '../model/settle.ts'
 import type { TlsMode, TrackerCluster } from '../model/types.ts'
 import { epochMs, fingerprint, rfc3339 } from '../model/units.ts'
 
-/** PEM texts. */
-export type MadeCertificate = {
+/** A newly issued certificate with its CA and keys, in PEM format. */
+export type IssuedCertificate = {
   readonly ca: string
   readonly caKey: string
   readonly cert: string
   readonly key: string
-  /** When it is to be replaced, milliseconds since the epoch. */
+  /** Renewal time, in milliseconds since the epoch. */
   readonly renewMs: number
 }
 
-/** What there is of a Secret that the operator made. */
-export type KeptCertificate = {
+/** An existing operator-generated Secret and the CA it holds. */
+export type StoredCertificate = {
   readonly object: KubeObject
   readonly ca: string
   readonly caKey: string
 }
 
-/** `kept`: its authority goes on, so that whoever trusts it need not be told anything; null: a new one. */
+/**
+ * Issues a certificate. Reuses the CA in `kept` so that clients keep trusting it, or creates a CA if `kept`
+ * is null.
+ */
 export type MakeCertificate = (
   purpose: CertificatePurpose,
   names: readonly string[],
-  kept: KeptCertificate | null,
-) => MadeCertificate
+  kept: StoredCertificate | null,
+) => IssuedCertificate
 
 const FOLDERS = { tls: '/etc/skep-tls', 'replica-tls': '/etc/skep-replica-tls' } as const
 const PURPOSES = ['tls', 'replica-tls'] as const
 
-/** Purposes that the specification has a use for, and the Secret of each. */
-export const wantedCertificates = (
+/**
+ * Returns the certificates that the spec requires, with their Secret names. `made` is true if the operator
+ * generates the Secret.
+ */
+export const requiredCertificates = (
   cluster: string,
-  s: Settled,
+  s: ResolvedSpec,
 ): readonly { readonly purpose: CertificatePurpose; readonly secretName: string; readonly made: boolean }[] =>
   PURPOSES.filter((purpose) => (purpose === 'tls' ? s.tls : s.replicaTls).mode !== 'off').map((purpose) => {
     const { secretName } = purpose === 'tls' ? s.tls : s.replicaTls
@@ -52,46 +58,52 @@ export const wantedCertificates = (
     }
   })
 
-/** Entries that a Secret has to have. */
+/** Returns the keys that the Secret must contain. */
 export const entriesOf = (purpose: CertificatePurpose): readonly string[] =>
   purpose === 'tls' ? ['tls.crt', 'tls.key'] : ['ca.crt', 'tls.crt', 'tls.key']
 
-const namesOf = (purpose: CertificatePurpose, { metadata }: TrackerCluster, s: Settled): string[] => {
+const namesOf = (purpose: CertificatePurpose, { metadata }: TrackerCluster, s: ResolvedSpec): string[] => {
   const { name, namespace } = metadata
-  // Pods under their own names: how replicas call each other.
+  // Per-pod DNS names, which replicas use to reach each other.
   const pods = `*.${replicasName(name)}.${namespace}.svc`
   if (purpose === 'replica-tls') return [pods]
   const service = `${httpName(name)}.${namespace}.svc`
   return [...s.tls.dnsNames, httpName(name), `${httpName(name)}.${namespace}`, service, pods, 'localhost']
 }
 
-/** Secrets that the operator makes; one that is there and lasts stays as it is. */
+/**
+ * Returns the Secrets that the operator generates. An existing one is reused unless its names changed or it
+ * is due for renewal.
+ */
 export const certificateSecrets = (
   resource: TrackerCluster,
-  s: Settled,
-  kept: ReadonlyMap<string, KeptCertificate>,
+  s: ResolvedSpec,
+  kept: ReadonlyMap<string, StoredCertificate>,
   nowMs: number,
   make: MakeCertificate,
 ): KubeObject[] =>
-  wantedCertificates(resource.metadata.name, s)
+  requiredCertificates(resource.metadata.name, s)
     .filter((c) => c.made)
     .map(({ purpose, secretName }) => {
       const names = namesOf(purpose, resource, s)
-      const mark = fingerprint(names.join())
-      const there = kept.get(secretName) ?? null
-      if (there !== null && lasts(there.object, mark, nowMs))
-        return secretOf(resource, secretName, there.object.metadata.annotations!, there.object.data!)
-      const { ca, caKey, cert, key, renewMs } = make(purpose, names, there)
+      const namesHash = fingerprint(names.join())
+      const existing = kept.get(secretName) ?? null
+      if (existing !== null && isCurrent(existing.object, namesHash, nowMs))
+        return secretOf(resource, secretName, existing.object.metadata.annotations!, existing.object.data!)
+      const { ca, caKey, cert, key, renewMs } = make(purpose, names, existing)
       return secretOf(
         resource,
         secretName,
-        { [NAMES_ANNOTATION]: mark, [RENEW_ANNOTATION]: rfc3339(renewMs) },
+        { [NAMES_ANNOTATION]: namesHash, [RENEW_ANNOTATION]: rfc3339(renewMs) },
         { 'ca.crt': btoa(ca), 'ca.key': btoa(caKey), 'tls.crt': btoa(cert), 'tls.key': btoa(key) },
       )
     })
 
-const lasts = ({ metadata: { annotations = {} } }: KubeObject, mark: string, nowMs: number): boolean =>
-  annotations[NAMES_ANNOTATION] === mark && epochMs(annotations[RENEW_ANNOTATION]) > nowMs
+const isCurrent = (
+  { metadata: { annotations = {} } }: KubeObject,
+  namesHash: string,
+  nowMs: number,
+): boolean => annotations[NAMES_ANNOTATION] === namesHash && epochMs(annotations[RENEW_ANNOTATION]) > nowMs
 
 const secretOf = (
   resource: TrackerCluster,
@@ -109,17 +121,17 @@ const secretOf = (
   data,
 })
 
-/** null: it is no Secret that a certificate could be renewed from. */
-export const keptCertificate = (object: KubeObject): KeptCertificate | null => {
+/** Reads the CA from a Secret. Returns null if the Secret lacks the CA certificate or key. */
+export const storedCertificate = (object: KubeObject): StoredCertificate | null => {
   const [ca, caKey] = [object.data?.['ca.crt'], object.data?.['ca.key']]
   return ca === undefined || caKey === undefined ? null : { object, ca: atob(ca), caKey: atob(caKey) }
 }
 
 /**
- * Flags of the tracker. They stand in the pod's template and not in the ConfigMap: a container of an older
- * template that is started again must not look for files that it has no volume of.
+ * Returns the tracker's TLS flags. They belong in the pod template, not the ConfigMap: a restarted container
+ * from an older template must not look for files that it has no volume for.
  */
-export const certificateFlags = (s: Settled): string[] => {
+export const certificateFlags = (s: ResolvedSpec): string[] => {
   const { mode, hsts } = s.tls
   const [tls, replica] = [FOLDERS.tls, FOLDERS['replica-tls']]
   return [
@@ -141,39 +153,42 @@ export const certificateFlags = (s: Settled): string[] => {
 const TLS_FLAG = '--tls='
 const REPLICA_TLS_FLAG = '--replica-tls='
 
-/** What the flags of a template say. */
+/** Returns the TLS modes set by a pod template's arguments. */
 export const modesOf = (args: readonly string[]): { readonly tls: TlsMode; readonly replicaTls: TlsMode } => {
   const of = (flag: string): TlsMode =>
     (args.find((arg) => arg.startsWith(flag))?.slice(flag.length) ?? 'off') as TlsMode
   return { tls: of(TLS_FLAG), replicaTls: of(REPLICA_TLS_FLAG) }
 }
 
-export const certificateVolumes = (cluster: string, s: Settled): object[] =>
-  wantedCertificates(cluster, s).map(({ purpose, secretName }) => ({
+export const certificateVolumes = (cluster: string, s: ResolvedSpec): object[] =>
+  requiredCertificates(cluster, s).map(({ purpose, secretName }) => ({
     name: purpose,
     secret: {
       secretName,
-      // Readable for the group that the volume is mounted for, and for nobody else.
+      // Readable only by the owner and the pod's fsGroup.
       defaultMode: 0o440,
       items: entriesOf(purpose).map((entry) => ({ key: entry, path: entry })),
     },
   }))
 
-export const certificateMounts = (s: Settled): object[] =>
-  wantedCertificates('', s).map(({ purpose }) => ({
+export const certificateMounts = (s: ResolvedSpec): object[] =>
+  requiredCertificates('', s).map(({ purpose }) => ({
     name: purpose,
     mountPath: FOLDERS[purpose],
     readOnly: true,
   }))
 
-/** A volume, and where it is mounted. */
+/** A volume and its mount. */
 export type PodVolume = { readonly volume: object; readonly mount: object }
 
 export const PUBLIC_CERTIFICATE = `${FOLDERS.tls}/tls.crt`
 
-/** For whoever asks replicas: the certificate that they show, without its key; null: they show none. */
-export const publicCertificate = (cluster: string, s: Settled): PodVolume | null => {
-  const found = wantedCertificates(cluster, s).find((c) => c.purpose === 'tls')
+/**
+ * Returns a volume with the server certificate but not its key, for clients of the replicas. Returns null if
+ * TLS is off.
+ */
+export const publicCertificate = (cluster: string, s: ResolvedSpec): PodVolume | null => {
+  const found = requiredCertificates(cluster, s).find((c) => c.purpose === 'tls')
   if (found === undefined) return null
   const items = [{ key: 'tls.crt', path: 'tls.crt' }]
   return {

@@ -1,8 +1,9 @@
-// The options of the replicas: a ConfigMap with a file for each pod, named after it, so that one pod template
-// serves all. A file says who the replica is, whom to ask, and (pod 0 of a cluster that was never born) that
-// it may form a new one. Refuses: settings that the log keeps after birth; options only seed those.
+// Builds the ConfigMap with the replicas' options. It has one file per pod, named after the pod, so that all
+// pods can share one template. Each file holds the replica's identity and join addresses or, for pod 0 of a
+// new cluster, permission to bootstrap. Cluster-wide settings are only initial values here: after bootstrap
+// they live in the Raft log.
 
-import type { ConfigSeen } from '../model/facts.ts'
+import type { ObservedConfig } from '../model/facts.ts'
 import { owned } from '../model/labels.ts'
 import {
   CONTROL_PORT,
@@ -13,32 +14,38 @@ import {
   replicaAddress,
 } from '../model/names.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { Settled } from '../model/settle.ts'
-import type { Decided } from '../model/steps.ts'
+import type { ResolvedSpec } from '../model/settle.ts'
+import type { Decisions } from '../model/steps.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { fingerprint } from '../model/units.ts'
 
-/** Where the files are mounted. */
+/** Mount paths in the container. */
 export const CONFIG_FOLDER = '/etc/skep'
 export const KEY_FOLDER = '/etc/skep-key'
 export const DATA_FOLDER = '/data'
 export const UDP_PORT = 6969
 export const HTTP_PORT = 8168
-const BIRTH_ENTRY = 'birth'
+const BOOTSTRAP_ENTRY = 'birth'
 const CLUSTER_ENTRY = 'cluster-id'
 
-/** On a node's own network its ports are the clients' ports; elsewhere the Service translates. */
-export const ports = (s: Settled): { udp: number; http: number } =>
+/**
+ * Returns the container ports. With hostNetwork they are the client-facing ports; otherwise the Services map
+ * to fixed ports.
+ */
+export const ports = (s: ResolvedSpec): { udp: number; http: number } =>
   s.hostNetwork
     ? { udp: s.services.udp.port ?? UDP_PORT, http: s.services.http.port ?? HTTP_PORT }
     : { udp: UDP_PORT, http: HTTP_PORT }
 
-export const configMap = (resource: TrackerCluster, s: Settled, decided: Decided): KubeObject => {
+export const configMap = (resource: TrackerCluster, s: ResolvedSpec, decided: Decisions): KubeObject => {
   const { name, namespace } = resource.metadata
-  const data: Record<string, string> = { [BIRTH_ENTRY]: decided.birth }
+  const data: Record<string, string> = { [BOOTSTRAP_ENTRY]: decided.birth }
   if (decided.clusterID !== null) data[CLUSTER_ENTRY] = decided.clusterID
   for (let i = 0; i < Math.max(1, decided.size); i++)
-    data[`${podName(name, i)}.json`] = text({ ...startOptions(s), ...place(name, namespace, i, decided) })
+    data[`${podName(name, i)}.json`] = text({
+      ...startOptions(s),
+      ...memberOptions(name, namespace, i, decided),
+    })
   return {
     apiVersion: 'v1',
     kind: 'ConfigMap',
@@ -47,18 +54,18 @@ export const configMap = (resource: TrackerCluster, s: Settled, decided: Decided
   }
 }
 
-/** What the ConfigMap says of birth; a mode that cannot be read never creates. */
-export const readConfig = (object: KubeObject): ConfigSeen => ({
-  birth: object.data?.[BIRTH_ENTRY] === 'create' ? 'create' : 'join',
+/**
+ * Reads the bootstrap mode and cluster ID from the ConfigMap. An unrecognized mode is treated as `join`, so
+ * it never bootstraps a cluster.
+ */
+export const readConfig = (object: KubeObject): ObservedConfig => ({
+  birth: object.data?.[BOOTSTRAP_ENTRY] === 'create' ? 'create' : 'join',
   clusterID: object.data?.[CLUSTER_ENTRY] ?? null,
 })
 
-/**
- * Changes when running replicas would have to be restarted to follow the specification. Whom to ask is not in
- * it.
- */
-export const configHash = (s: Settled): string => {
-  // Settings of the cluster: after its birth the operator changes them without a restart.
+/** Returns a hash of the options that require a restart when they change. Join addresses are excluded. */
+export const configHash = (s: ResolvedSpec): string => {
+  // After bootstrap, the operator changes these cluster-wide settings without a restart.
   const { 'allow-private': _, tickets: __, ...rest } = startOptions(s)
   return fingerprint(text(rest))
 }
@@ -66,31 +73,31 @@ export const configHash = (s: Settled): string => {
 const text = (options: Readonly<Record<string, unknown>>): string => `${JSON.stringify(options, null, 2)}\n`
 
 /**
- * Replicas of 0.1.0 know no port of their own for probes, and refuse an option that they do not know. A tag
- * that does not begin with a version is taken for a newer one.
+ * True if the image supports `--health-port`. Version 0.1.0 does not, and it rejects unknown options. A tag
+ * that does not start with a version is assumed to be newer.
  */
-export const hasHealthPort = ({ image }: Settled): boolean => !/^v?0\.1\.0(?![\d.])/.test(image.tag)
+export const hasHealthPort = ({ image }: ResolvedSpec): boolean => !/^v?0\.1\.0(?![\d.])/.test(image.tag)
 
 /**
- * Who keeps the way back open (`raise-level-after: never`) can go back: 0.1.0 has one level, and refuses the
- * option.
+ * Returns `spec.options`, without `raise-level-after` for 0.1.0, which rejects that option. This lets users
+ * who set it to `never` roll back.
  */
-const given = (s: Settled): Settled['options'] => {
+const userOptions = (s: ResolvedSpec): ResolvedSpec['options'] => {
   const { 'raise-level-after': _, ...others } = s.options
   return hasHealthPort(s) ? s.options : others
 }
 
-const startOptions = (s: Settled): Record<string, unknown> => ({
-  ...given(s),
+const startOptions = (s: ResolvedSpec): Record<string, unknown> => ({
+  ...userOptions(s),
   'udp-port': ports(s).udp,
   'http-port': ports(s).http,
   ...(hasHealthPort(s) ? { 'health-port': HEALTH_PORT } : {}),
-  // The operator asks from outside the pod; the bearer token and the cluster's NetworkPolicy guard it.
+  // The operator connects from outside the pod. The bearer token and the NetworkPolicy protect the port.
   'control-host': '0.0.0.0',
   'control-port': CONTROL_PORT,
   'replica-port': REPLICA_PORT,
-  // The operator decides who votes (plan/membership.ts); with 1 the replicas promote nobody by themselves.
-  // They replace a lost voter by its successor without being asked all the same.
+  // The operator chooses the voters (plan/membership.ts), and a limit of 1 disables automatic promotion. The
+  // replicas still swap a lost voter for its replacement on their own.
   'max-voters': 1,
   'prefer-highest': s.preferHighest ? 'on' : 'off',
   keepalive: s.keepalive,
@@ -100,14 +107,15 @@ const startOptions = (s: Settled): Record<string, unknown> => ({
   'network-key-file': `${KEY_FOLDER}/network.key`,
   memory: s.memory,
   'allow-private': s.allowPrivate,
-  // Said where a cluster is born; from then on the log keeps it. Older replicas do not know it, nor have any.
+  // The passkey mode applies at bootstrap and is then stored in the log. It is omitted when off because older
+  // versions reject the option.
   ...(s.tickets === undefined || s.tickets === 'off' ? {} : { tickets: s.tickets }),
   ...(s.services.http.trustedProxies.length === 0
     ? {}
     : { 'trusted-proxies': s.services.http.trustedProxies }),
 })
 
-const place = (cluster: string, namespace: string, ordinal: number, decided: Decided): object => ({
+const memberOptions = (cluster: string, namespace: string, ordinal: number, decided: Decisions): object => ({
   name: podName(cluster, ordinal),
   'replica-address': replicaAddress(cluster, namespace, ordinal),
   ...(decided.birth === 'create' && ordinal === 0
@@ -115,7 +123,10 @@ const place = (cluster: string, namespace: string, ordinal: number, decided: Dec
     : { join: others(cluster, namespace, ordinal, decided) }),
 })
 
-/** Never empty: a replica that is told of nobody would take itself for a cluster of its own. */
+/**
+ * Returns the join addresses. The list is never empty, because a replica without join addresses would
+ * bootstrap its own cluster.
+ */
 const others = (cluster: string, namespace: string, ordinal: number, { size }: { size: number }): string[] =>
   Array.from({ length: Math.max(2, size) }, (_, i) => i)
     .filter((i) => i !== ordinal)

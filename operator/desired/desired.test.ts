@@ -1,30 +1,30 @@
-// What a specification becomes: objects as text cases, and whether an object as the API server keeps it
-// counts as what is wanted.
+// Tests the objects generated from a spec (as data-driven cases) and drift detection against objects as the
+// API server stores them.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Case, runCases } from '@skep/testing/datadriven.ts'
 import { HASH_ANNOTATION } from '../model/labels.ts'
 import type { KubeObject } from '../model/ports.ts'
-import { settle, withRepository } from '../model/settle.ts'
-import type { Decided } from '../model/steps.ts'
+import { withDefaults, withRepository } from '../model/settle.ts'
+import type { Decisions } from '../model/steps.ts'
 import type { TrackerBackup, TrackerCluster, TrackerClusterSpec } from '../model/types.ts'
 import { backupRun, backupVolume } from './backup.ts'
 import { readConfig } from './config.ts'
 import { difference } from './drift.ts'
 import { job } from './jobs.ts'
-import { desiredObjects, hashed, type Make, type There } from './objects.ts'
+import { desiredObjects, type ExistingState, type Generators, hashed } from './objects.ts'
 import { keysOf } from './secret.ts'
 import { volumeTemplateOf } from './statefulset.ts'
 
 const NOW_MS = Date.parse('2026-01-03T12:00:00Z')
-const NOTHING: There = { volumeTemplate: null, keys: null, certificates: new Map() }
-/** Certificates that say what they were made for. */
-const MAKE: Make = {
+const NOTHING: ExistingState = { volumeTemplate: null, keys: null, certificates: new Map() }
+/** Fake generators. The certificates contain the purpose and names they were issued for. */
+const MAKE: Generators = {
   key: () => 'k'.repeat(64),
-  certificate: (purpose, names, kept) => ({
-    ca: kept?.ca ?? `authority of ${purpose}`,
-    caKey: kept?.caKey ?? 'its key',
+  certificate: (purpose, names, stored) => ({
+    ca: stored?.ca ?? `authority of ${purpose}`,
+    caKey: stored?.caKey ?? 'its key',
     cert: names.join(' '),
     key: 'a key',
     renewMs: NOW_MS + 60 * 86_400_000,
@@ -41,7 +41,7 @@ const cluster = (spec: TrackerClusterSpec, annotations: Record<string, string> =
 
 const specOf = (c: Case): TrackerClusterSpec => JSON.parse(c.input === '' ? '{}' : c.input)
 
-const decidedOf = (c: Case): Decided => {
+const decidedOf = (c: Case): Decisions => {
   const size = Number(c.options.get('size') ?? 3)
   return {
     birth: c.options.get('birth') === 'create' ? 'create' : 'join',
@@ -54,17 +54,14 @@ const decidedOf = (c: Case): Decided => {
       .map(Number),
     multicast: c.input.includes('"multicast"'),
     xdp: true,
-    tls: settle(specOf(c), '').tls.mode,
-    replicaTls: settle(specOf(c), '').replicaTls.mode,
-    replicaSecret: settle(specOf(c), '').replicaTls.secretName ?? 'demo-replica-tls',
+    tls: withDefaults(specOf(c), '').tls.mode,
+    replicaTls: withDefaults(specOf(c), '').replicaTls.mode,
+    replicaSecret: withDefaults(specOf(c), '').replicaTls.secretName ?? 'demo-replica-tls',
     startPods: c.options.get('start') !== 'no',
   }
 }
 
-/**
- * A line a leaf: `spec.ports[0].name udp`. Metadata that all objects share is left out unless it is asked
- * for.
- */
+/** Flattens an object to one line per leaf, such as `spec.ports[0].name udp`. */
 const flat = (value: unknown, path = ''): string[] => {
   if (Array.isArray(value) && value.every((v) => typeof v !== 'object'))
     return [`${path} [${value.map((v) => JSON.stringify(v)).join(' ')}]`]
@@ -87,14 +84,14 @@ const show = (object: KubeObject, under: string): string =>
     .map((line) => line.slice(under.length).replace(/^\./, ''))
     .join('\n')
 
-test('what a specification becomes', async () => {
+test('specs produce the objects in testdata/objects.txt', async () => {
   await runCases(new URL('./testdata/objects.txt', import.meta.url), (c) => {
     const { spec: given } = withRepository({ spec: specOf(c) }, 'registry.example/skep')
     const resource = cluster(
       given,
       c.options.has('restart') ? { 'skep.dev/restart': c.options.get('restart')! } : {},
     )
-    const s = settle(given, '0.4.0')
+    const s = withDefaults(given, '0.4.0')
     const objects = desiredObjects(resource, s, decidedOf(c), NOTHING, MAKE)
     if (c.command === 'list') return objects.map((o) => `${o.kind} ${o.metadata.name}`).join('\n')
     if (c.command === 'job') {
@@ -110,7 +107,7 @@ test('what a specification becomes', async () => {
         metadata: { ...resource.metadata, name: 'nightly' },
         spec: given as unknown as TrackerBackup['spec'],
       } satisfies TrackerBackup
-      const made = [backupVolume(backup), backupRun(backup, cluster({}), settle(given, '0.4.0'), 3)]
+      const made = [backupVolume(backup), backupRun(backup, cluster({}), withDefaults(given, '0.4.0'), 3)]
       return made
         .flatMap((o) =>
           o === null ? [] : [`${o.kind} ${o.metadata.name}`, show(o, c.options.get('under') ?? '')],
@@ -123,8 +120,8 @@ test('what a specification becomes', async () => {
   })
 })
 
-test('the same options lead to the same template, whoever is asked to be joined', () => {
-  const of = (spec: TrackerClusterSpec, decided: Partial<Decided> = {}): string => {
+test('the pod template depends on the options, but not on cluster size or bootstrap mode', () => {
+  const of = (spec: TrackerClusterSpec, decided: Partial<Decisions> = {}): string => {
     const all = {
       birth: 'join',
       clusterID: 'c',
@@ -139,7 +136,7 @@ test('the same options lead to the same template, whoever is asked to be joined'
       startPods: true,
       ...decided,
     } as const
-    const objects = desiredObjects(cluster(spec), settle(spec, '1'), all, NOTHING, MAKE)
+    const objects = desiredObjects(cluster(spec), withDefaults(spec, '1'), all, NOTHING, MAKE)
     return JSON.stringify(
       (objects.find((o) => o.kind === 'StatefulSet')!.spec as { template: object }).template,
     )
@@ -149,9 +146,9 @@ test('the same options lead to the same template, whoever is asked to be joined'
   assert.notEqual(of({}), of({ keepalive: '500ms' }))
 })
 
-test('a volume template that is there is never wished to be another one', () => {
+test('an existing volume claim template is never changed', () => {
   const spec: TrackerClusterSpec = { storage: { size: '8Gi', className: 'fast' } }
-  const decided: Decided = {
+  const decided: Decisions = {
     birth: 'join',
     clusterID: 'c',
     replicas: 3,
@@ -166,13 +163,13 @@ test('a volume template that is there is never wished to be another one', () => 
   }
   const before = desiredObjects(
     cluster({ storage: { size: '2Gi' } }),
-    settle({ storage: { size: '2Gi' } }, '1'),
+    withDefaults({ storage: { size: '2Gi' } }, '1'),
     decided,
     NOTHING,
     MAKE,
   ).find((o) => o.kind === 'StatefulSet')!
   const there = { ...NOTHING, volumeTemplate: volumeTemplateOf(before) }
-  const after = desiredObjects(cluster(spec), settle(spec, '1'), decided, there, MAKE).find(
+  const after = desiredObjects(cluster(spec), withDefaults(spec, '1'), decided, there, MAKE).find(
     (o) => o.kind === 'StatefulSet',
   )!
   assert.deepEqual(
@@ -181,12 +178,12 @@ test('a volume template that is there is never wished to be another one', () => 
   )
 })
 
-test('keys survive the way into a Secret and back; a secret is in no hash', () => {
+test('network keys round-trip through a Secret and do not affect its hash annotation', () => {
   const keys = { lines: ['a'.repeat(64), 'b'.repeat(64)], rotation: 'r1', phase: 'Adding' } as const
   const objects = (k: typeof keys | { lines: string[]; rotation: string; phase: 'Adding' }): KubeObject =>
     desiredObjects(
       cluster({}),
-      settle({}, '1'),
+      withDefaults({}, '1'),
       {
         birth: 'join',
         clusterID: null,
@@ -210,7 +207,7 @@ test('keys survive the way into a Secret and back; a secret is in no hash', () =
   )
 })
 
-test('a birth mode that cannot be read never creates', () => {
+test('an unrecognized bootstrap mode is read as join', () => {
   const object = (data: Record<string, string>): KubeObject => ({
     apiVersion: 'v1',
     kind: 'ConfigMap',
@@ -222,8 +219,8 @@ test('a birth mode that cannot be read never creates', () => {
     assert.equal(readConfig(object(data)).birth, 'join')
 })
 
-test('what the API server adds or writes in its own way is no difference; what is missing or too much is', () => {
-  const wanted = hashed({
+test('drift detection ignores server defaults and normalized quantities, but reports changed or removed fields', () => {
+  const desired = hashed({
     apiVersion: 'apps/v1',
     kind: 'StatefulSet',
     metadata: { name: 'x', labels: { a: '1' } },
@@ -234,9 +231,9 @@ test('what the API server adds or writes in its own way is no difference; what i
       resources: { requests: { cpu: '1000m', memory: '1024Mi' } },
     },
   })
-  const kept = {
-    ...wanted,
-    metadata: { ...wanted.metadata, resourceVersion: '7', labels: { a: '1', theirs: '2' } },
+  const stored = {
+    ...desired,
+    metadata: { ...desired.metadata, resourceVersion: '7', labels: { a: '1', theirs: '2' } },
     spec: {
       replicas: 0,
       list: [{ name: 'p', port: 1, protocol: 'TCP' }],
@@ -244,14 +241,14 @@ test('what the API server adds or writes in its own way is no difference; what i
       added: true,
     },
   }
-  assert.equal(difference(wanted, kept), null)
-  const changed = (spec: object): KubeObject => ({ ...kept, spec: { ...kept.spec, ...spec } })
-  assert.equal(difference(wanted, changed({ replicas: 2 })), 'spec.replicas')
-  assert.equal(difference(wanted, changed({ list: [...kept.spec.list, { name: 'q' }] })), 'spec.list')
-  assert.equal(difference(wanted, changed({ list: [{ name: 'p', port: 2 }] })), 'spec.list[0].port')
+  assert.equal(difference(desired, stored), null)
+  const changed = (spec: object): KubeObject => ({ ...stored, spec: { ...stored.spec, ...spec } })
+  assert.equal(difference(desired, changed({ replicas: 2 })), 'spec.replicas')
+  assert.equal(difference(desired, changed({ list: [...stored.spec.list, { name: 'q' }] })), 'spec.list')
+  assert.equal(difference(desired, changed({ list: [{ name: 'p', port: 2 }] })), 'spec.list[0].port')
   assert.equal(
-    difference(wanted, changed({ resources: { requests: { cpu: '2', memory: '1Gi' } } })),
+    difference(desired, changed({ resources: { requests: { cpu: '2', memory: '1Gi' } } })),
     'spec.resources.requests.cpu',
   )
-  assert.match(difference(hashed({ ...wanted, spec: {} }), kept) ?? '', /skep\.dev\/desired/)
+  assert.match(difference(hashed({ ...desired, spec: {} }), stored) ?? '', /skep\.dev\/desired/)
 })

@@ -1,7 +1,6 @@
-// How many replicas may be evicted at once: one, whatever the size. Kubernetes counts it against the
-// StatefulSet's replicas, so it follows the size by itself, and a drain of several nodes takes one replica
-// after the other. Refuses: minAvailable, which is wrong for a moment whenever the size changes and blocks
-// every drain if it is too large.
+// Builds the PodDisruptionBudget, which allows one replica to be evicted at a time. `maxUnavailable` is
+// relative to the StatefulSet's size, so it needs no update on scaling. `minAvailable` would be briefly wrong
+// after every resize and would block all node drains if it were too high.
 
 import { identity, owned } from '../model/labels.ts'
 import type { KubeObject } from '../model/ports.ts'

@@ -1,35 +1,39 @@
-// Whether an object is as it is wanted: each field that is wanted has to be there with that value; what the
-// API server or others add is theirs. A field that is wanted no more shows by the hash. Refuses: to compare
-// what can never be changed.
+// Detects drift between a desired object and the live one. Every desired field must be present with the same
+// value; fields added by the API server or other writers are ignored. A field removed from the desired object
+// is detected through the hash annotation.
 
 import { HASH_ANNOTATION } from '../model/labels.ts'
 import type { KubeObject } from '../model/ports.ts'
 
-/** Path of the first field that differs; null: all is as wanted. */
-export const difference = (wanted: KubeObject, there: KubeObject): string | null => {
-  if (there.metadata.annotations?.[HASH_ANNOTATION] !== wanted.metadata.annotations?.[HASH_ANNOTATION])
+/** Returns the path of the first field that differs, or null if there is no drift. */
+export const difference = (desired: KubeObject, actual: KubeObject): string | null => {
+  if (actual.metadata.annotations?.[HASH_ANNOTATION] !== desired.metadata.annotations?.[HASH_ANNOTATION])
     return `metadata.annotations[${HASH_ANNOTATION}]`
-  const { apiVersion: _, kind: __, ...rest } = wanted
-  return lacks(rest, there, '')
+  const { apiVersion: _, kind: __, ...rest } = desired
+  return findMismatch(rest, actual, '')
 }
 
-const lacks = (wanted: unknown, there: unknown, path: string): string | null => {
-  if (isEmpty(wanted)) return isEmpty(there) ? null : path
-  if (Array.isArray(wanted)) {
-    if (!Array.isArray(there) || there.length !== wanted.length) return path
-    return first(wanted.map((item, i) => () => lacks(item, there[i], `${path}[${i}]`)))
+const findMismatch = (desired: unknown, actual: unknown, path: string): string | null => {
+  if (isEmpty(desired)) return isEmpty(actual) ? null : path
+  if (Array.isArray(desired)) {
+    if (!Array.isArray(actual) || actual.length !== desired.length) return path
+    return first(desired.map((item, i) => () => findMismatch(item, actual[i], `${path}[${i}]`)))
   }
-  if (typeof wanted === 'object') {
-    if (typeof there !== 'object' || there === null || Array.isArray(there)) return path
+  if (typeof desired === 'object') {
+    if (typeof actual !== 'object' || actual === null || Array.isArray(actual)) return path
     return first(
-      Object.entries(wanted as object).map(
+      Object.entries(desired as object).map(
         ([key, value]) =>
           () =>
-            lacks(value, (there as Record<string, unknown>)[key], path === '' ? key : `${path}.${key}`),
+            findMismatch(
+              value,
+              (actual as Record<string, unknown>)[key],
+              path === '' ? key : `${path}.${key}`,
+            ),
       ),
     )
   }
-  return same(wanted, there, path) ? null : path
+  return same(desired, actual, path) ? null : path
 }
 
 const first = (checks: readonly (() => string | null)[]): string | null => {
@@ -40,7 +44,7 @@ const first = (checks: readonly (() => string | null)[]): string | null => {
   return null
 }
 
-/** The API server leaves out what is empty, and so may a wish. */
+/** True for empty values. The API server omits them, so they are equivalent to absent fields. */
 const isEmpty = (value: unknown): boolean =>
   value === undefined ||
   value === null ||
@@ -50,11 +54,14 @@ const isEmpty = (value: unknown): boolean =>
 
 const QUANTITIES = /\.(requests|limits)\.[^.]+$|\.sizeLimit$/
 
-/** Quantities are written back in a form of their own: 1000m is 1, 1024Mi is 1Gi. */
-const same = (wanted: unknown, there: unknown, path: string): boolean => {
-  if (wanted === there) return true
+/**
+ * Compares scalars. Quantities are compared by value because the API server normalizes them (1000m to 1,
+ * 1024Mi to 1Gi).
+ */
+const same = (desired: unknown, actual: unknown, path: string): boolean => {
+  if (desired === actual) return true
   if (!QUANTITIES.test(path)) return false
-  const [a, b] = [quantity(String(wanted)), quantity(String(there))]
+  const [a, b] = [quantity(String(desired)), quantity(String(actual))]
   return a !== null && a === b
 }
 

@@ -1,46 +1,45 @@
-// Jobs that work on the volume of a replica that is stopped: fill it from a backup, make it the only
-// survivor, empty it. Refuses: to run beside a replica; the plan stops the pods first, and the log has one
-// owner anyway.
+// Builds the Jobs that operate on a stopped replica's volume: restore from a backup, force a single-member
+// cluster (recover), and purge. The planner stops the pods before it starts a Job.
 
 import type { JobPurpose } from '../model/facts.ts'
 import { ORDINAL_LABEL, owned, PURPOSE_LABEL } from '../model/labels.ts'
 import { accountName, claimName, jobName, keyName, podName, replicaAddress } from '../model/names.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { Settled } from '../model/settle.ts'
+import type { ResolvedSpec } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import type { PodVolume } from './certificates.ts'
 import { DATA_FOLDER, KEY_FOLDER } from './config.ts'
 import { CONTAINER_SECURITY, imageOf, POD_SECURITY, PROGRAM } from './pod.ts'
 
-/** Where backups are mounted. */
+/** Mount path of the backup volume. */
 export const BACKUP_FOLDER = '/backup'
-/** A Job that takes longer has failed, seconds. */
+/** Time limit for a Job. */
 const DEADLINE_SECONDS = 1800
 const ATTEMPTS = 3
 
-/** Where a restore reads: a claim, and the file in it; without a file the newest. */
+/** The claim and file to restore from. Without `file`, the newest backup is used. */
 export type RestoreSource = { readonly claimName: string; readonly file?: string }
 
 export const job = (
   resource: TrackerCluster,
-  s: Settled,
+  s: ResolvedSpec,
   purpose: JobPurpose,
   ordinal: number,
   source: RestoreSource | null,
 ): KubeObject => {
   const { name, namespace } = resource.metadata
   const metadata = owned(resource, jobName(name, purpose, ordinal), 'job')
-  const marks = { ...metadata.labels, [PURPOSE_LABEL]: purpose, [ORDINAL_LABEL]: String(ordinal) }
+  const jobLabels = { ...metadata.labels, [PURPOSE_LABEL]: purpose, [ORDINAL_LABEL]: String(ordinal) }
   const backup = source === null ? [] : [{ name: 'backup', claim: source.claimName, path: BACKUP_FOLDER }]
   return {
     apiVersion: 'batch/v1',
     kind: 'Job',
-    metadata: { ...metadata, labels: marks },
+    metadata: { ...metadata, labels: jobLabels },
     spec: {
       backoffLimit: ATTEMPTS - 1,
       activeDeadlineSeconds: DEADLINE_SECONDS,
       template: {
-        metadata: { labels: marks },
+        metadata: { labels: jobLabels },
         spec: jobPod(s, {
           args: argsOf(name, namespace, purpose, ordinal, source),
           account: s.pod.serviceAccountName ?? accountName(name),
@@ -85,15 +84,15 @@ type JobPod = {
   readonly args: readonly string[]
   readonly account: string
   readonly claims: readonly { readonly name: string; readonly claim: string; readonly path: string }[]
-  /** Name and entry of the network key; null: it is not needed. */
+  /** Secret name and entry of the network key, or null if the Job does not need it. */
   readonly secret: { readonly name: string; readonly key: string } | null
-  /** By which replicas are known, without its key. */
+  /** The replicas' server certificate, without its key, for verifying them. */
   readonly certificate?: PodVolume | null
 }
 
-/** As locked in as a replica. */
+/** Returns a Job's pod spec, with the same security restrictions as a replica. */
 export const jobPod = (
-  s: Settled,
+  s: ResolvedSpec,
   { args, account, claims, secret, certificate = null }: JobPod,
 ): object => ({
   restartPolicy: 'Never',
@@ -142,7 +141,7 @@ export const jobPod = (
   ],
 })
 
-export const keySource = (cluster: string, s: Settled): { name: string; key: string } => ({
+export const keySource = (cluster: string, s: ResolvedSpec): { name: string; key: string } => ({
   name: s.networkKey.secretName ?? keyName(cluster),
   key: s.networkKey.key,
 })

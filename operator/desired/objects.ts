@@ -1,33 +1,33 @@
-// All objects that a cluster owns, in the order in which they have to be applied: what pods need first, the
-// StatefulSet last. Each carries a hash of itself, so that a field that is wanted no more is seen, too.
-// Refuses: volumes (their StatefulSet makes them, the plan deletes them) and Jobs (the plan starts them).
+// Builds all objects that a cluster owns, in apply order: the pods' dependencies first, the StatefulSet last.
+// Each object is annotated with a hash of its content, so removed fields are detected as drift. Claims and
+// Jobs are not included: the StatefulSet creates claims and the planner starts Jobs.
 
 import { HASH_ANNOTATION } from '../model/labels.ts'
 import type { KubeObject } from '../model/ports.ts'
-import { carriedOut, type Settled } from '../model/settle.ts'
-import type { Decided } from '../model/steps.ts'
+import { effectiveSpec, type ResolvedSpec } from '../model/settle.ts'
+import type { Decisions } from '../model/steps.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { fingerprint } from '../model/units.ts'
-import { certificateSecrets, type KeptCertificate, type MakeCertificate } from './certificates.ts'
+import { certificateSecrets, type MakeCertificate, type StoredCertificate } from './certificates.ts'
 import { configMap } from './config.ts'
 import { disruptionBudget } from './disruption-budget.ts'
 import { type Keys, keySecret } from './secret.ts'
 import { serviceAccount } from './service-account.ts'
-import { httpService, ownServices, replicasService, udpService } from './services.ts'
+import { httpService, perReplicaServices, replicasService, udpService } from './services.ts'
 import { statefulSet, type VolumeTemplate } from './statefulset.ts'
 
-/** What is there already and can never be changed, or is known to nobody else. */
-export type There = {
+/** Existing state that must be carried over because it is immutable or stored nowhere else. */
+export type ExistingState = {
   readonly volumeTemplate: VolumeTemplate | null
-  /** Of the network key that the operator made; null: none yet. */
+  /** The operator-generated network keys, or null if there are none yet. */
   readonly keys: Keys | null
-  /** Certificates that the operator made, by the names of their Secrets. */
-  readonly certificates: ReadonlyMap<string, KeptCertificate>
+  /** Operator-generated certificates by Secret name. */
+  readonly certificates: ReadonlyMap<string, StoredCertificate>
 }
 
-/** Where chance and time come from. */
-export type Make = {
-  /** For a network key that is not there yet. */
+/** Sources of randomness and time. */
+export type Generators = {
+  /** Generates a network key. */
   key(): string
   readonly certificate: MakeCertificate
   /** Milliseconds since the epoch. */
@@ -36,31 +36,32 @@ export type Make = {
 
 export const desiredObjects = (
   resource: TrackerCluster,
-  wished: Settled,
-  decided: Decided,
-  there: There,
-  make: Make,
+  wished: ResolvedSpec,
+  decided: Decisions,
+  existing: ExistingState,
+  make: Generators,
 ): readonly KubeObject[] => {
-  const s = carriedOut(wished, decided)
-  const keys = (): Keys => there.keys ?? { lines: [make.key()], rotation: '', phase: 'Done' }
+  const s = effectiveSpec(wished, decided)
+  const keys = (): Keys => existing.keys ?? { lines: [make.key()], rotation: '', phase: 'Done' }
   return [
     configMap(resource, s, decided),
     ...(s.networkKey.secretName === undefined ? [keySecret(resource, keys())] : []),
-    // Those that are still to be made, too: pods wait for them.
-    ...certificateSecrets(resource, wished, there.certificates, make.nowMs(), make.certificate),
+    // Uses the spec's TLS modes, not the current ones, because the rollout waits for these Secrets to exist.
+    ...certificateSecrets(resource, wished, existing.certificates, make.nowMs(), make.certificate),
     ...(s.pod.serviceAccountName === undefined ? [serviceAccount(resource)] : []),
     replicasService(resource),
     udpService(resource, s),
     httpService(resource, s),
-    ...decided.targets.flatMap((target, ordinal) => ownServices(resource, s, ordinal, target)),
+    ...decided.targets.flatMap((target, ordinal) => perReplicaServices(resource, s, ordinal, target)),
     disruptionBudget(resource),
-    ...(decided.startPods ? [statefulSet(resource, s, decided, there.volumeTemplate)] : []),
+    ...(decided.startPods ? [statefulSet(resource, s, decided, existing.volumeTemplate)] : []),
   ].map(hashed)
 }
 
 /**
- * The hash leaves a Secret's lines out, for it is there for everybody to read, and what can never be changed:
- * of volume templates the server's own spelling is wished from the second pass on.
+ * Returns the object with its content hash as an annotation. The hash excludes a Secret's data, because
+ * annotations are not confidential. It also excludes volume claim templates, which are immutable and are
+ * copied from the server's normalized form after the first reconcile.
  */
 export const hashed = (object: KubeObject): KubeObject => {
   const { data, spec, ...rest } = object

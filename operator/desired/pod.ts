@@ -1,6 +1,7 @@
-// The pod of a replica: non-root, nothing writable but its volume and a small /tmp, no capability, no API
-// token. The same template for each ordinal; what differs is in the file of the ConfigMap that is named after
-// the pod. Refuses: privileges but those of xdp.ts. Receive buffers are raised on nodes, not by pods.
+// Builds a replica's pod template. The pod runs as non-root with a read-only root file system, no
+// capabilities (except those that xdp.ts adds) and no API token. All ordinals share the template; per-pod
+// options are in the ConfigMap file named after the pod. Socket receive buffer limits must be raised on the
+// node, not by the pod.
 
 import { ANNOTATIONS, CONFIG_ANNOTATION, identity, labels } from '../model/labels.ts'
 import {
@@ -12,7 +13,7 @@ import {
   REPLICA_PORT,
   REPLICA_TLS_PORT,
 } from '../model/names.ts'
-import type { Settled } from '../model/settle.ts'
+import type { ResolvedSpec } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { bytesOf, mebibytes } from '../model/units.ts'
 import { PROCESS_BYTES } from '../model/validate.ts'
@@ -20,9 +21,9 @@ import { certificateFlags, certificateMounts, certificateVolumes } from './certi
 import { CONFIG_FOLDER, configHash, DATA_FOLDER, hasHealthPort, KEY_FOLDER, ports } from './config.ts'
 import { xdpAdditions } from './xdp.ts'
 
-/** Of the image; numbers, so that Kubernetes itself can check that it is not root. */
+/** UID of the image's user. It is numeric so that the kubelet can verify `runAsNonRoot`. */
 export const USER = 10001
-/** In the image. */
+/** Command that runs Skep in the image. */
 export const PROGRAM = ['node', '/app/skep.ts'] as const
 
 export const CONTAINER_SECURITY = {
@@ -37,25 +38,29 @@ export const POD_SECURITY = {
   runAsUser: USER,
   runAsGroup: USER,
   fsGroup: USER,
-  // Volumes with many files are not walked through at each start.
+  // Avoids a recursive chown of the volume at every start.
   fsGroupChangePolicy: 'OnRootMismatch',
   seccompProfile: { type: 'RuntimeDefault' },
 } as const
 
 const CPU = '100m'
 
-export const imageOf = ({ image }: Settled): string => `${image.repository}:${image.tag}`
+export const imageOf = ({ image }: ResolvedSpec): string => `${image.repository}:${image.tag}`
 
-/** Template of the StatefulSet. `sidecars`: containers beside the replica's. */
-export const podTemplate = (resource: TrackerCluster, s: Settled, sidecars: readonly object[]): object => {
+/** Returns the StatefulSet's pod template, with `sidecars` as additional containers. */
+export const podTemplate = (
+  resource: TrackerCluster,
+  s: ResolvedSpec,
+  sidecars: readonly object[],
+): object => {
   const { name, annotations } = resource.metadata
   const restart = annotations?.[ANNOTATIONS.restart]
   return {
     metadata: {
-      // Identity last: no override may take a pod out of its Services.
+      // The operator's labels come last so that user labels cannot remove a pod from its Services.
       labels: { ...s.pod.labels, ...labels(name, 'replica') },
       annotations: {
-        // A node is not emptied for the sake of saving one while its replica holds a vote.
+        // Keeps the cluster autoscaler from evicting a voter just to scale down its node.
         'cluster-autoscaler.kubernetes.io/safe-to-evict': 'false',
         ...s.pod.annotations,
         [CONFIG_ANNOTATION]: configHash(s),
@@ -66,10 +71,10 @@ export const podTemplate = (resource: TrackerCluster, s: Settled, sidecars: read
       ...placement(name, s),
       serviceAccountName: s.pod.serviceAccountName ?? accountName(name),
       automountServiceAccountToken: false,
-      // Variables named after Services would look like options.
+      // Service environment variables could be mistaken for options.
       enableServiceLinks: false,
-      // A name server that is gone with its node holds up the way to the other replicas for seconds, not for
-      // ten of them.
+      // If a DNS server's node fails, lookups of other replicas time out after about two seconds instead of
+      // ten.
       dnsConfig: {
         options: [
           { name: 'timeout', value: '1' },
@@ -88,7 +93,7 @@ export const podTemplate = (resource: TrackerCluster, s: Settled, sidecars: read
           name: 'key',
           secret: {
             secretName: s.networkKey.secretName ?? keyName(name),
-            // Readable for the group that the volume is mounted for, and for nobody else.
+            // Readable only by the owner and the pod's fsGroup.
             defaultMode: 0o440,
             items: [{ key: s.networkKey.key, path: 'network.key' }],
           },
@@ -100,7 +105,7 @@ export const podTemplate = (resource: TrackerCluster, s: Settled, sidecars: read
   }
 }
 
-const container = (s: Settled): object => {
+const container = (s: ResolvedSpec): object => {
   const { udp, http } = ports(s)
   const xdp = xdpAdditions(s, USER)
   return {
@@ -121,13 +126,13 @@ const container = (s: Settled): object => {
     ],
     resources: resources(s),
     securityContext: { ...CONTAINER_SECURITY, ...xdp.security },
-    // Alive also while it waits for its cluster: a pod that waits must not be killed. A log that is read
-    // takes its time. Asked at a port of their own, which no flood of HTTP can keep waiting.
+    // /livez succeeds while the replica waits to join, so that a waiting pod is not killed. The long startup
+    // probe allows for log replay. Probes use a dedicated port, which an HTTP flood cannot delay.
     startupProbe: probe(s, '/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),
     livenessProbe: probe(s, '/livez', { periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5 }),
     readinessProbe: probe(s, '/readyz', { periodSeconds: 1, failureThreshold: 3, timeoutSeconds: 2 }),
-    // Leadership goes first, and answers go on while balancers notice: datagrams sent to a pod that is gone
-    // are lost.
+    // Transfers leadership, then keeps serving until load balancers stop routing here. Datagrams sent to a
+    // terminated pod are lost.
     lifecycle: {
       preStop: {
         exec: {
@@ -154,16 +159,17 @@ const container = (s: Settled): object => {
   }
 }
 
-const probe = (s: Settled, path: string, times: object): object => ({
+const probe = (s: ResolvedSpec, path: string, times: object): object => ({
   httpGet: { path, port: hasHealthPort(s) ? 'health' : 'http' },
   ...times,
 })
 
 /**
- * The table's room is taken page by page; what is asked for is all that it may ever take. Some CPU is asked
- * for, too: a container that asks for none gets next to nothing on a busy node, and keepalives are late.
+ * Returns the container's resources. The swarm table's memory is paged in lazily, so the request covers its
+ * maximum size. CPU is requested too, because a container without a request is starved on a busy node and
+ * misses heartbeats.
  */
-const resources = (s: Settled): object => {
+const resources = (s: ResolvedSpec): object => {
   const memory = mebibytes((bytesOf(s.memory) ?? 0) + PROCESS_BYTES)
   return {
     requests: { cpu: CPU, memory, ...s.resources?.requests },
@@ -171,9 +177,9 @@ const resources = (s: Settled): object => {
   }
 }
 
-const placement = (cluster: string, s: Settled): object => {
+const placement = (cluster: string, s: ResolvedSpec): object => {
   const labelSelector = { matchLabels: identity(cluster, 'replica') }
-  const apart = { topologyKey: 'kubernetes.io/hostname', labelSelector }
+  const antiAffinity = { topologyKey: 'kubernetes.io/hostname', labelSelector }
   const { nodes, zones } = s.topologySpread
   const spread = [
     ...(nodes === 'Preferred' ? [spreadOver('kubernetes.io/hostname', 'ScheduleAnyway', labelSelector)] : []),
@@ -187,7 +193,7 @@ const placement = (cluster: string, s: Settled): object => {
   const affinity =
     s.pod.affinity ??
     (nodes === 'Required'
-      ? { podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: [apart] } }
+      ? { podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: [antiAffinity] } }
       : undefined)
   return {
     ...(s.hostNetwork ? { hostNetwork: true, dnsPolicy: 'ClusterFirstWithHostNet' } : {}),

@@ -1,5 +1,5 @@
-// Whom the replicas are for the API server: nobody. They never ask it, so no token is mounted and no role is
-// bound. Refuses: rights.
+// Builds the replicas' ServiceAccount. Replicas never call the Kubernetes API, so no token is mounted and no
+// role is bound.
 
 import { owned } from '../model/labels.ts'
 import { accountName } from '../model/names.ts'

@@ -1,25 +1,30 @@
-// The Services of a cluster. UDP and HTTP are apart: one Service with both protocols on one port loses
-// entries when it is merged, and many load balancers take only one protocol. On wish each replica has a pair
-// of its own, whose addresses go on as tiers into torrents: clients stay with the address that they know, so
-// it has to be answered also while its replica is gone, by another one. Refuses: leader-only endpoints. Every
-// replica answers; a follower relays the change.
+// Builds a cluster's Services. UDP and HTTP have separate Services because merge patches drop entries when
+// two protocols share a port, and many load balancers support only one protocol. Services select all
+// replicas: any replica can respond, and followers forward writes to the leader.
+//
+// Optionally each replica gets its own pair of Services, whose addresses are listed as announce tiers in
+// torrents. Clients keep using an address they know, so a per-replica Service fails over to another replica
+// while its own is down.
 
 import { identity, ORDINAL_LABEL, owned, POD_LABEL, SCHEME_LABEL } from '../model/labels.ts'
 import {
   CONTROL_PORT,
   httpName,
-  ownServiceName,
+  perReplicaServiceName,
   podName,
   REPLICA_PORT,
   replicasName,
   udpName,
 } from '../model/names.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { Settled, SettledService } from '../model/settle.ts'
+import type { ResolvedService, ResolvedSpec } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { HTTP_PORT, UDP_PORT } from './config.ts'
 
-/** Names for pods: replicas find each other before they are ready, or none would ever become so. */
+/**
+ * Returns the headless Service that gives the pods DNS names. It includes unready pods, because replicas must
+ * reach each other to become ready.
+ */
 export const replicasService = (resource: TrackerCluster): KubeObject => {
   const { name } = resource.metadata
   return {
@@ -38,43 +43,54 @@ export const replicasService = (resource: TrackerCluster): KubeObject => {
   }
 }
 
-export const udpService = (resource: TrackerCluster, s: Settled): KubeObject =>
+export const udpService = (resource: TrackerCluster, s: ResolvedSpec): KubeObject =>
   clientService(resource, udpName(resource.metadata.name), 'udp', s.services.udp, UDP_PORT)
 
-export const httpService = (resource: TrackerCluster, s: Settled): KubeObject => {
-  const made = clientService(resource, httpName(resource.metadata.name), 'http', s.services.http, HTTP_PORT)
-  const labels = { ...made.metadata.labels, ...schemeOf(s, 'http') }
-  return { ...made, metadata: { ...made.metadata, labels } }
+export const httpService = (resource: TrackerCluster, s: ResolvedSpec): KubeObject => {
+  const base = clientService(resource, httpName(resource.metadata.name), 'http', s.services.http, HTTP_PORT)
+  const labels = { ...base.metadata.labels, ...schemeOf(s, 'http') }
+  return { ...base, metadata: { ...base.metadata, labels } }
 }
 
-/** For whoever reads metrics there, or prints its URL: plain HTTP would be sent away. */
-const schemeOf = (s: Settled, part: 'udp' | 'http'): Record<string, string> =>
+/**
+ * Returns the label that tells metrics scrapers and URL printers to use HTTPS when plain HTTP is not served.
+ */
+const schemeOf = (s: ResolvedSpec, part: 'udp' | 'http'): Record<string, string> =>
   part === 'http' && s.tls.mode === 'required' ? { [SCHEME_LABEL]: 'https' } : {}
 
-/** Of one replica, leading to `target`: itself, or whoever stands in for it. */
-export const ownServices = (
+/**
+ * Returns the UDP and HTTP Services of one replica. They select pod `target`, which is the replica itself or
+ * its failover target.
+ */
+export const perReplicaServices = (
   resource: TrackerCluster,
-  s: Settled,
+  s: ResolvedSpec,
   ordinal: number,
   target: number,
 ): KubeObject[] =>
   (['udp', 'http'] as const).map((part) => {
     const { name } = resource.metadata
-    // A node port and annotations are of one Service: a second one with the same would be refused, or take
-    // the first one's host name.
+    // Do not inherit the shared Service's node port and annotations. A duplicate node port is rejected, and
+    // duplicate annotations could take over its host name.
     const { nodePort: _, ...shared } = s.services[part]
     const service = { ...shared, annotations: numbered(s.services.perReplica.annotations, ordinal) }
-    const usualPort = part === 'udp' ? UDP_PORT : HTTP_PORT
-    const made = clientService(resource, ownServiceName(name, part, ordinal), part, service, usualPort)
-    const metadata = owned(resource, made.metadata.name, `own-${part}`, service.annotations)
+    const defaultPort = part === 'udp' ? UDP_PORT : HTTP_PORT
+    const base = clientService(
+      resource,
+      perReplicaServiceName(name, part, ordinal),
+      part,
+      service,
+      defaultPort,
+    )
+    const metadata = owned(resource, base.metadata.name, `own-${part}`, service.annotations)
     const selector = { ...identity(name, 'replica'), [POD_LABEL]: podName(name, target) }
     return {
-      ...made,
+      ...base,
       metadata: {
         ...metadata,
         labels: { ...metadata.labels, [ORDINAL_LABEL]: String(ordinal), ...schemeOf(s, part) },
       },
-      spec: { ...made.spec, selector },
+      spec: { ...base.spec, selector },
     }
   })
 
@@ -87,8 +103,8 @@ const clientService = (
   resource: TrackerCluster,
   name: string,
   part: 'udp' | 'http',
-  service: SettledService,
-  usualPort: number,
+  service: ResolvedService,
+  defaultPort: number,
 ): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Service',
@@ -100,22 +116,22 @@ const clientService = (
       {
         name: part,
         protocol: part === 'udp' ? 'UDP' : 'TCP',
-        port: service.port ?? usualPort,
+        port: service.port ?? defaultPort,
         targetPort: part,
         ...(service.nodePort === undefined || service.type === 'ClusterIP'
           ? {}
           : { nodePort: service.nodePort }),
       },
     ],
-    // Local keeps the client's address. A tracker hands out the addresses that it sees: behind a balancer
-    // that rewrites them it would hand out the balancer's to everybody. Nodes without a ready replica fail
-    // the balancer's health check and get nothing.
+    // `Local` preserves the client's source address. The tracker returns the addresses it sees as peers, so
+    // with source NAT it would return the load balancer's address. Nodes without a ready replica fail the
+    // load balancer's health check and get no traffic.
     ...(service.type === 'ClusterIP' ? {} : { externalTrafficPolicy: service.externalTrafficPolicy }),
     ...(service.type === 'LoadBalancer' ? balancer(service) : {}),
   },
 })
 
-const balancer = (service: SettledService): object => ({
+const balancer = (service: ResolvedService): object => ({
   ...(service.loadBalancerClass === undefined ? {} : { loadBalancerClass: service.loadBalancerClass }),
   ...(service.loadBalancerSourceRanges === undefined
     ? {}

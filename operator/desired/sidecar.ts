@@ -1,27 +1,30 @@
-// The multicast sidecar: a container beside each replica that listens on the nodes' link and hands what comes
-// from there to the replica on loopback. As locked in as the replica; joining a group takes no capability.
-// Refuses: a readiness probe. Whoever is asked by unicast must not fall silent because a sidecar does; the
-// operator asks it itself, and says so in the condition MulticastReady.
+// Builds the multicast sidecar container, which listens on the node's link and forwards requests to the
+// replica over loopback. It has the same security restrictions as the replica, since joining a multicast
+// group needs no capability. It has no readiness probe, so that a failing sidecar cannot take unicast traffic
+// down. The operator polls it instead and reports the MulticastReady condition.
 
 import { CONTROL_PORT, PROXIED_PORT, SIDECAR_PORT } from '../model/names.ts'
-import type { Settled } from '../model/settle.ts'
+import type { ResolvedSpec } from '../model/settle.ts'
 import { groupPort } from '../model/validate.ts'
 import { KEY_FOLDER } from './config.ts'
 import { CONTAINER_SECURITY, imageOf } from './pod.ts'
 
 export const SIDECAR = 'multicast'
 
-/** It sleeps until a datagram comes; without any request it would get next to nothing of a busy node. */
+/** The sidecar is mostly idle, but without a request it would be starved on a busy node. */
 const REQUESTS = { cpu: '20m', memory: '96Mi' } as const
 
-/** The same four bytes at the end of ff15::, as the groups that are the default: clusters differ in both. */
+/**
+ * Derives the IPv6 group by appending the IPv4 group's four bytes to ff15::, as the default groups do.
+ * Clusters with different IPv4 groups thus have different IPv6 groups.
+ */
 const group6 = (group: string): string => {
   const [address = '', port] = group.split(':')
   const [a = 0, b = 0, c = 0, d = 0] = address.split('.').map(Number)
   return `[ff15::${(a * 256 + b).toString(16)}:${(c * 256 + d).toString(16)}]:${port}`
 }
 
-export const sidecar = (s: Settled): object => {
+export const sidecar = (s: ResolvedSpec): object => {
   const { interface: name, group, resources } = s.multicast
   return {
     name: SIDECAR,
@@ -40,13 +43,13 @@ export const sidecar = (s: Settled): object => {
       `127.0.0.1:${CONTROL_PORT}`,
       '--network-key-file',
       `${KEY_FOLDER}/network.key`,
-      // The kubelet, the operator and Prometheus ask at the node's address.
+      // The kubelet, the operator and Prometheus connect to the node's address.
       '--health-host',
       '0.0.0.0',
       '--health-port',
       String(SIDECAR_PORT),
     ],
-    // Named, so that the scheduler keeps whoever needs the same ones off the node.
+    // Declared so that the scheduler does not place pods that need the same host ports on one node.
     ports: [
       { name: 'group', containerPort: groupPort(group), protocol: 'UDP' },
       { name: 'sidecar', containerPort: SIDECAR_PORT, protocol: 'TCP' },
@@ -62,7 +65,8 @@ export const sidecar = (s: Settled): object => {
       failureThreshold: 6,
       timeoutSeconds: 5,
     },
-    // As long as its replica drains: leadership has moved to another node by the time that the group is left.
+    // Outlast the replica's drain, so that leadership has moved to another node before the sidecar leaves the
+    // group.
     lifecycle: { preStop: { sleep: { seconds: s.pod.drainSeconds + 1 } } },
     terminationMessagePolicy: 'FallbackToLogsOnError',
     volumeMounts: [

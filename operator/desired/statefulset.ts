@@ -1,29 +1,28 @@
-// The StatefulSet of the replicas. Its controller only makes pods and volumes: it starts all at once
-// (Parallel, or a cluster of which pod 0 is lost would never come back), and replaces a pod only when
-// somebody has deleted it (OnDelete): the plan chooses the order, leader last. podManagementPolicy,
-// serviceName, selector and volume template can never be changed. Refuses: sizes of its own; they are decided
-// before.
+// Builds the replicas' StatefulSet, which is used only to create pods and volumes. Pods start in parallel,
+// because otherwise a cluster that lost pod 0 could never recover. The OnDelete strategy lets the planner
+// choose the rollout order, with the leader last. The planner also decides the size. podManagementPolicy,
+// serviceName, the selector and the volume claim template are immutable.
 
 import { identity, labels, owned, SIZE_ANNOTATION } from '../model/labels.ts'
 import { replicasName } from '../model/names.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { Settled } from '../model/settle.ts'
-import type { Decided } from '../model/steps.ts'
+import type { ResolvedSpec } from '../model/settle.ts'
+import type { Decisions } from '../model/steps.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { podTemplate } from './pod.ts'
 import { sidecar } from './sidecar.ts'
 
-/** What the volume template of a StatefulSet that is there says, and for ever will. */
+/** Size and storage class of an existing StatefulSet's volume claim template, which is immutable. */
 export type VolumeTemplate = { readonly size: string; readonly className?: string }
 
 export const statefulSet = (
   resource: TrackerCluster,
-  s: Settled,
-  decided: Decided,
-  there: VolumeTemplate | null,
+  s: ResolvedSpec,
+  decided: Decisions,
+  existing: VolumeTemplate | null,
 ): KubeObject => {
   const { name } = resource.metadata
-  const volume = there ?? s.storage
+  const volume = existing ?? s.storage
   return {
     apiVersion: 'apps/v1',
     kind: 'StatefulSet',
@@ -34,8 +33,8 @@ export const statefulSet = (
       podManagementPolicy: 'Parallel',
       updateStrategy: { type: 'OnDelete' },
       revisionHistoryLimit: 5,
-      // Volumes are deleted by the operator alone, after Raft has said that their member is gone: a
-      // StatefulSet that somebody deletes by mistake must not take the data along.
+      // Only the operator deletes volumes, after their member has been removed from the Raft configuration.
+      // Deleting the StatefulSet by mistake must not delete data.
       persistentVolumeClaimRetentionPolicy: { whenDeleted: 'Retain', whenScaled: 'Retain' },
       selector: { matchLabels: identity(name, 'replica') },
       template: podTemplate(resource, s, s.multicast.enabled ? [sidecar(s)] : []),

@@ -1,18 +1,20 @@
-// What a replica's container has beside the usual where it answers by AF_XDP. Kubernetes gives added
-// capabilities to root alone, so it begins as root, and becomes the usual user before it reads anything: the
-// volume stays that user's. Refuses: the ConfigMap, which containers without these rights read, too.
+// Flags, environment and security settings that a replica's container needs for AF_XDP. Kubernetes grants
+// added capabilities only to root, so the process starts as root and switches to the regular user before it
+// reads any file. The volume's ownership therefore does not change. The flags are not in the ConfigMap, which
+// containers without these capabilities also read.
 
-import type { Settled } from '../model/settle.ts'
+import type { ResolvedSpec } from '../model/settle.ts'
 
 /**
- * Three to attach, which no thread keeps (with BPF the runtime's seccomp profile lets bpf(2) through); one to
- * lock packet memory, since a pod has no field for that limit; one to stop being root.
+ * BPF, NET_ADMIN and NET_RAW are needed to attach the XDP program and are dropped afterwards. BPF also makes
+ * the runtime's seccomp profile allow bpf(2). IPC_LOCK allows locking packet memory, since pods cannot set
+ * RLIMIT_MEMLOCK. SETUID allows dropping root.
  */
 const CAPABILITIES = ['BPF', 'NET_ADMIN', 'NET_RAW', 'IPC_LOCK', 'SETUID']
 
 type Additions = { readonly flags: string[]; readonly env: object[]; readonly security: object }
 
-export const xdpAdditions = ({ xdp }: Settled, user: number): Additions =>
+export const xdpAdditions = ({ xdp }: ResolvedSpec, user: number): Additions =>
   xdp.interface === undefined
     ? { flags: [], env: [], security: {} }
     : {

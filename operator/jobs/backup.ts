@@ -1,6 +1,6 @@
-// Run by Jobs on a volume of backups: `backup-run` saves the table of a cluster as a file and deletes the
-// oldest, `restore-run` fills the volume of a replica with such a file. Both call `skep ctl snapshot`, which
-// knows the format. Refuses: to delete anything before the new file is whole.
+// Commands that Jobs run on a backup volume. `backup-run` saves a cluster's swarm table to a file and, once
+// that file is complete, deletes the oldest backups. `restore-run` populates a replica's volume from such a
+// file. Both call `skep ctl snapshot`, which implements the file format.
 
 import { spawn } from 'node:child_process'
 import { mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
@@ -11,18 +11,21 @@ import { complain } from '@skep/cli/complain.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 
 const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
-/** Read by the kubelet: what a Job says in the end. */
-const LAST_WORD = '/dev/termination-log'
-const ENDING = '.skep'
+/** The kubelet reads the container's termination message from this file. */
+const TERMINATION_LOG = '/dev/termination-log'
+const EXTENSION = '.skep'
 
-/** `demo-20261121T140501Z.skep`: names sort by time. */
+/** Returns a file name that sorts by time, such as `demo-20261121T140501Z.skep`. */
 export const fileName = (cluster: string, nowMs: number): string =>
-  `${cluster}-${new Date(nowMs).toISOString().slice(0, 19).replaceAll(/[-:]/g, '')}Z${ENDING}`
+  `${cluster}-${new Date(nowMs).toISOString().slice(0, 19).replaceAll(/[-:]/g, '')}Z${EXTENSION}`
 
-/** Names of whole files of a cluster (null: of any), the newest first. */
+/**
+ * Returns the names of a cluster's complete backup files, newest first. If `cluster` is null, files of all
+ * clusters match.
+ */
 export const newestFirst = (names: readonly string[], cluster: string | null): string[] =>
   names
-    .filter((name) => name.endsWith(ENDING) && /-\d{8}T\d{6}Z\.skep$/.test(name))
+    .filter((name) => name.endsWith(EXTENSION) && /-\d{8}T\d{6}Z\.skep$/.test(name))
     .filter((name) => cluster === null || name.slice(0, -'-20261121T140501Z.skep'.length) === cluster)
     .sort((a, b) => (timeOf(a) < timeOf(b) ? 1 : -1))
 
@@ -50,20 +53,28 @@ export async function backupRun(args: string[]): Promise<number> {
   const part = join(folder, `.${name}.part`)
   let last = ''
   for (const host of replica) {
-    const asked = ['--control-host', host, '--control-port', port, '--network-key-file', key, ...trust]
-    const { code, text } = await skep(['ctl', 'snapshot', 'save', part, ...asked])
+    const connectionArgs = [
+      '--control-host',
+      host,
+      '--control-port',
+      port,
+      '--network-key-file',
+      key,
+      ...trust,
+    ]
+    const { code, text } = await skep(['ctl', 'snapshot', 'save', part, ...connectionArgs])
     if (code === OK) {
       const bytes = statSync(part).size
-      // Renamed when it is whole: nobody takes half a file for a backup.
+      // Rename only when complete, so that a partial file is never mistaken for a backup.
       renameSync(part, join(folder, name))
       prune(folder, cluster, Math.max(1, Number(keep) || 1))
-      lastWord(JSON.stringify({ file: name, bytes }))
+      writeTerminationMessage(JSON.stringify({ file: name, bytes }))
       return OK
     }
     rmSync(part, { force: true })
     last = text.trim().split('\n').at(-1) ?? ''
   }
-  lastWord(`no replica gave its table: ${last}`)
+  writeTerminationMessage(`no replica gave its table: ${last}`)
   return FAILURE
 }
 
@@ -90,16 +101,19 @@ export async function restoreRun(args: string[]): Promise<number> {
     return usage('restore-run', '--folder, --data-dir, --name and --replica-address are needed')
   const file = values.file ?? newestFirst(readdirSync(folder), null)[0]
   if (file === undefined) {
-    lastWord(`there is no file *${ENDING} on the volume of backups`)
+    writeTerminationMessage(`there is no file *${EXTENSION} on the volume of backups`)
     return FAILURE
   }
-  const place = ['--data-dir', dataDir, '--name', name, '--replica-address', address]
-  const { code, text } = await skep(['ctl', 'snapshot', 'restore', join(folder, file), ...place])
-  lastWord(code === OK ? JSON.stringify({ file }) : (text.trim().split('\n').at(-1) ?? ''))
+  const memberArgs = ['--data-dir', dataDir, '--name', name, '--replica-address', address]
+  const { code, text } = await skep(['ctl', 'snapshot', 'restore', join(folder, file), ...memberArgs])
+  writeTerminationMessage(code === OK ? JSON.stringify({ file }) : (text.trim().split('\n').at(-1) ?? ''))
   return code
 }
 
-/** Runs a command of ours; its words go to our output, too. */
+/**
+ * Runs a skep subcommand, echoes its output, and returns its exit code and the last 4,096 characters of
+ * output.
+ */
 const skep = (args: readonly string[]): Promise<{ code: number; text: string }> =>
   new Promise((resolve, reject) => {
     const child = spawn(process.execPath, [SKEP, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
@@ -113,12 +127,12 @@ const skep = (args: readonly string[]): Promise<{ code: number; text: string }> 
     child.on('close', (code) => resolve({ code: code ?? FAILURE, text }))
   })
 
-const lastWord = (text: string): void => {
+const writeTerminationMessage = (text: string): void => {
   process.stdout.write(`${text}\n`)
   try {
-    writeFileSync(LAST_WORD, text)
+    writeFileSync(TERMINATION_LOG, text)
   } catch {
-    // Not in a pod.
+    // The file is not writable outside a pod.
   }
 }
 

@@ -1,24 +1,31 @@
-// What the chart's hooks ask of the API server, and what they say when it does not come about.
+// Tests the API requests that the Helm hooks make and the messages they print on failure.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Ask } from '../kube/kube.ts'
+import type { KubeRequest } from '../kube/kube.ts'
 import { ApiError } from '../model/ports.ts'
-import { applyDefinitions, type Definition, deleteCluster, type HookEnds } from './hooks.ts'
+import { applyDefinitions, type Definition, deleteCluster, type HookDependencies } from './hooks.ts'
 
 const definition = (name: string): Definition => ({ kind: 'CustomResourceDefinition', metadata: { name } })
 const served = { status: { conditions: [{ type: 'Established', status: 'True' }] } }
 
-/** Answers in order; the last one again and again. */
-function told(answers: readonly unknown[]): { hook: HookEnds; asked: Ask[]; said: string[] } {
-  const [asked, said, left]: [Ask[], string[], unknown[]] = [[], [], [...answers]]
-  const hook: HookEnds = {
+/**
+ * Returns hook dependencies whose API client returns the given responses in order and then repeats the last
+ * one.
+ */
+function fakeHook(responses: readonly unknown[]): {
+  hook: HookDependencies
+  asked: KubeRequest[]
+  said: string[]
+} {
+  const [asked, said, left]: [KubeRequest[], string[], unknown[]] = [[], [], [...responses]]
+  const hook: HookDependencies = {
     kube: {
-      async ask(ask) {
-        asked.push(ask)
-        const answer = left.length > 1 ? left.shift() : left[0]
-        if (answer instanceof Error) throw answer
-        return answer
+      async ask(request) {
+        asked.push(request)
+        const response = left.length > 1 ? left.shift() : left[0]
+        if (response instanceof Error) throw response
+        return response
       },
     },
     say: (line) => void said.push(line),
@@ -27,8 +34,8 @@ function told(answers: readonly unknown[]): { hook: HookEnds; asked: Ask[]; said
   return { hook, asked, said }
 }
 
-test('definitions are applied one by one, each served before the next', async () => {
-  const { hook, asked, said } = told([{}, {}, served, {}, served])
+test('CRDs are applied in order, and each is established before the next', async () => {
+  const { hook, asked, said } = fakeHook([{}, {}, served, {}, served])
   const names = ['trackerclusters.skep.dev', 'torrentpolicies.skep.dev']
   assert.equal(await applyDefinitions(names.map(definition), hook), 0)
   assert.deepEqual(
@@ -47,15 +54,15 @@ test('definitions are applied one by one, each served before the next', async ()
   )
 })
 
-test('nothing is done when one of them is not ours', async () => {
-  const { hook, asked } = told([served])
+test('nothing is applied if any CRD belongs to another API group', async () => {
+  const { hook, asked } = fakeHook([served])
   const others = [definition('trackerclusters.skep.dev'), definition('certificates.other.example')]
   assert.equal(await applyDefinitions(others, hook), 1)
   assert.deepEqual(asked, [])
 })
 
-test('a definition that is never served fails the upgrade', async () => {
-  const { hook, said } = told([{}])
+test('a CRD that never becomes established fails the upgrade', async () => {
+  const { hook, said } = fakeHook([{}])
   assert.equal(await applyDefinitions([definition('trackerclusters.skep.dev')], hook), 1)
   assert.match(said.at(-1)!, /not served/)
 })
@@ -63,17 +70,17 @@ test('a definition that is never served fails the upgrade', async () => {
 const gone = new ApiError(404, 'not found')
 const busy = { status: { lastStep: { message: 'volume data-t-0 is deleted' } } }
 
-test('a cluster is deleted, and waited for, with what the operator does meanwhile', async () => {
-  const { hook, asked, said } = told([{}, {}, busy, busy, gone])
+test("deleting a cluster waits until it is gone and prints the operator's progress", async () => {
+  const { hook, asked, said } = fakeHook([{}, {}, busy, busy, gone])
   assert.equal(await deleteCluster('n', 't', hook), 0)
   assert.equal(asked[0]?.method, 'DELETE')
   assert.deepEqual(said, ['waiting for the operator', 'volume data-t-0 is deleted', 'n/t is gone'])
 })
 
-test('a cluster that is not there is no failure; one that stays is, with what helps', async () => {
-  assert.equal(await deleteCluster('n', 't', told([gone]).hook), 0)
-  const { hook, said } = told([busy])
+test('deleting a missing cluster succeeds, and a stuck deletion fails with a hint about finalizers', async () => {
+  assert.equal(await deleteCluster('n', 't', fakeHook([gone]).hook), 0)
+  const { hook, said } = fakeHook([busy])
   assert.equal(await deleteCluster('n', 't', hook), 1)
   assert.match(said.at(-1)!, /finalizers/)
-  await assert.rejects(deleteCluster('n', 't', told([new ApiError(403, 'forbidden')]).hook), /forbidden/)
+  await assert.rejects(deleteCluster('n', 't', fakeHook([new ApiError(403, 'forbidden')]).hook), /forbidden/)
 })

@@ -1,6 +1,6 @@
-// What the chart's hooks run, in Jobs with rights of their own: bring the custom resource definitions up to
-// date before an upgrade, and delete a cluster before the operator that has to finish it. Refuses: to delete
-// definitions, with which all clusters would go, and to take fields out of them.
+// Commands for the chart's Helm hooks, which run as Jobs with their own RBAC permissions. One updates the
+// CRDs before an upgrade. The other deletes a cluster on uninstall, while the operator is still there to
+// finalize it. CRDs are never deleted, because that would delete all clusters.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,21 +13,19 @@ import { type Kube, openKube } from '../kube/kube.ts'
 import { ApiError, NOT_FOUND } from '../model/ports.ts'
 import { GROUP, type TrackerCluster } from '../model/types.ts'
 
-/**
- * Longest wait for the API server to take a definition into use, or for a cluster to be gone, milliseconds.
- */
-const ESTABLISH_MS = 30_000
-const DELETE_MS = 240_000
-const LOOK_MS = 500
+/** Timeouts for a CRD to become established and for a cluster to be deleted. */
+const ESTABLISH_TIMEOUT_MS = 30_000
+const DELETE_TIMEOUT_MS = 240_000
+const POLL_MS = 500
 
-/** Where the words go and what time it is; a test has its own. */
-export type HookEnds = {
+/** The hooks' API client, output and timer. Tests replace them. */
+export type HookDependencies = {
   readonly kube: Pick<Kube, 'ask'>
   readonly say: (line: string) => void
   readonly wait: (ms: number) => Promise<void>
 }
 
-const ends = (): HookEnds => ({
+const defaultDependencies = (): HookDependencies => ({
   kube: openKube(),
   say: (line) => void process.stdout.write(`${line}\n`),
   wait: (ms) => sleep(ms),
@@ -43,7 +41,7 @@ export async function crdsCommand(args: string[]): Promise<number> {
   const files = readdirSync(folder).filter((name) => name.endsWith('.json'))
   return await applyDefinitions(
     files.map((name) => JSON.parse(readFileSync(join(folder, name), 'utf8')) as Definition),
-    ends(),
+    defaultDependencies(),
   )
 }
 
@@ -53,10 +51,10 @@ export type Definition = {
   readonly status?: { readonly conditions?: readonly { readonly type: string; readonly status: string }[] }
 }
 
-/** Server-side apply of each, then waits until the API server serves it. */
+/** Applies each CRD with server-side apply and waits until it is established. Returns an exit code. */
 export async function applyDefinitions(
   definitions: readonly Definition[],
-  { kube, say, wait }: HookEnds,
+  { kube, say, wait }: HookDependencies,
 ): Promise<number> {
   for (const definition of definitions) {
     const { name } = definition.metadata
@@ -70,16 +68,18 @@ export async function applyDefinitions(
     const path = `/apis/apiextensions.k8s.io/v1/customresourcedefinitions/${name}`
     await kube.ask({
       method: 'PATCH',
-      // In Helm's own name: under another, the next release that brings these definitions along would be
-      // refused as a conflict.
+      // Use Helm's field manager. With any other, a later release that installs these CRDs would fail with a
+      // conflict.
       path: `${path}?fieldManager=helm&force=true`,
       contentType: 'application/apply-patch+yaml',
       body: definition,
     })
     if (
-      !(await until(ESTABLISH_MS, wait, async () => established(await kube.ask({ method: 'GET', path }))))
+      !(await until(ESTABLISH_TIMEOUT_MS, wait, async () =>
+        established(await kube.ask({ method: 'GET', path })),
+      ))
     ) {
-      say(`${name}: written, but not served after ${ESTABLISH_MS / 1000} s`)
+      say(`${name}: written, but not served after ${ESTABLISH_TIMEOUT_MS / 1000} s`)
       return FAILURE
     }
     say(`${name}: up to date`)
@@ -98,16 +98,23 @@ export async function deleteClusterCommand(args: string[]): Promise<number> {
     complain('operator delete-cluster needs --namespace and --name')
     return USAGE
   }
-  return await deleteCluster(values.namespace, values.name, ends())
+  return await deleteCluster(values.namespace, values.name, defaultDependencies())
 }
 
-/** Deletes it and waits until it is gone; says what is waited for. */
-export async function deleteCluster(namespace: string, name: string, hook: HookEnds): Promise<number> {
+/**
+ * Deletes a TrackerCluster and waits until it is gone, printing the operator's progress. Returns an exit
+ * code.
+ */
+export async function deleteCluster(
+  namespace: string,
+  name: string,
+  hook: HookDependencies,
+): Promise<number> {
   const { kube, say, wait } = hook
   const path = pathOf('TrackerCluster', namespace, name)
   const read = (method: 'GET' | 'DELETE'): Promise<TrackerCluster | null> =>
     kube.ask({ method, path }).then(
-      (answer) => answer as TrackerCluster,
+      (response) => response as TrackerCluster,
       (error) => {
         if (error instanceof ApiError && error.code === NOT_FOUND) return null
         throw error
@@ -117,11 +124,11 @@ export async function deleteCluster(namespace: string, name: string, hook: HookE
     say(`${namespace}/${name} is not there`)
     return OK
   }
-  let told = ''
-  const gone = await until(DELETE_MS, wait, async () => {
+  let lastPrinted = ''
+  const gone = await until(DELETE_TIMEOUT_MS, wait, async () => {
     const left = await read('GET')
     const doing = left?.status?.lastStep?.message ?? 'waiting for the operator'
-    if (left !== null && doing !== told) say((told = doing))
+    if (left !== null && doing !== lastPrinted) say((lastPrinted = doing))
     return left === null
   })
   if (gone) {
@@ -129,7 +136,7 @@ export async function deleteCluster(namespace: string, name: string, hook: HookE
     return OK
   }
   say(
-    `${namespace}/${name} is still there after ${DELETE_MS / 1000} s: is the operator running? ` +
+    `${namespace}/${name} is still there after ${DELETE_TIMEOUT_MS / 1000} s: is the operator running? ` +
       `Without it: kubectl -n ${namespace} patch tc ${name} --type=merge -p '{"metadata":{"finalizers":null}}'`,
   )
   return FAILURE
@@ -138,11 +145,11 @@ export async function deleteCluster(namespace: string, name: string, hook: HookE
 async function until(
   ms: number,
   wait: (ms: number) => Promise<void>,
-  look: () => Promise<boolean>,
+  check: () => Promise<boolean>,
 ): Promise<boolean> {
-  for (let waited = 0; ; waited += LOOK_MS) {
-    if (await look()) return true
+  for (let waited = 0; ; waited += POLL_MS) {
+    if (await check()) return true
     if (waited >= ms) return false
-    await wait(LOOK_MS)
+    await wait(POLL_MS)
   }
 }

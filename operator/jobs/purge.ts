@@ -1,13 +1,13 @@
-// Run by a Job on the volume of a stopped replica: takes away its log, its snapshots, its key and its name.
-// Refuses: the folder itself, and what a file system keeps there.
+// Command that a Job runs on a stopped replica's volume. Deletes its log, snapshots, key and identity, and
+// keeps only the directory itself and lost+found.
 
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { complain } from '@skep/cli/complain.ts'
 
-/** Made by the file system. */
-const OTHERS = ['lost+found']
+/** Entries that belong to the file system. */
+const PRESERVED = ['lost+found']
 
 export async function purgeRun(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { 'data-dir': { type: 'string' } } })
@@ -17,7 +17,7 @@ export async function purgeRun(args: string[]): Promise<number> {
     return 64
   }
   for (const name of readdirSync(folder))
-    if (!OTHERS.includes(name)) {
+    if (!PRESERVED.includes(name)) {
       rmSync(join(folder, name), { recursive: true, force: true })
       process.stdout.write(`${join(folder, name)} is deleted\n`)
     }

@@ -1,18 +1,18 @@
-// Api (model/ports.ts) over the real API server: reading from caches that watches keep, writing by
-// server-side apply under one field owner. Refuses: to cache what is not labelled as ours; other people's
-// Secrets and ConfigMaps are only ever read by name.
+// Implements `Api` (model/ports.ts) against a real API server. Reads come from watch caches, and writes use
+// server-side apply with a single field manager. Only Skep's custom resources and objects with its cluster
+// label are cached. Other Secrets and ConfigMaps are read by name.
 
 import { CLUSTER_LABEL } from '../model/labels.ts'
 import {
   type Api,
   ApiError,
+  type ClusterScopedKind,
   CONFLICT,
   type EventNote,
   FORBIDDEN,
   type KubeObject,
   NOT_FOUND,
   type WatchedKind,
-  type WideKind,
 } from '../model/ports.ts'
 import type { Clock } from './clock.ts'
 import { newEvents } from './events.ts'
@@ -20,14 +20,14 @@ import { pathOf } from './kinds.ts'
 import type { Kube } from './kube.ts'
 import { type Cache, type Change, newCache, SILENT_MS } from './watch.ts'
 
-/** HTTP status of what validation refuses. */
+/** HTTP status of a validation failure. */
 const INVALID = 422
 
 const FIELD_OWNER = 'skep-operator'
 
-/** Ours by kind; all else by label. */
-const OWN: readonly WatchedKind[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
-const LABELLED: readonly WatchedKind[] = [
+/** Custom resources are watched without a selector. All other kinds are filtered by the cluster label. */
+const CUSTOM_KINDS: readonly WatchedKind[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
+const LABELED_KINDS: readonly WatchedKind[] = [
   'ConfigMap',
   'ServiceAccount',
   'Service',
@@ -41,33 +41,33 @@ const LABELLED: readonly WatchedKind[] = [
 ]
 
 export type LiveApi = Api & {
-  /** Keeps the caches up to date until the signal is raised. */
+  /** Keeps the caches up to date until the signal is aborted. */
   run(signal: AbortSignal): Promise<void>
-  /** All caches were listed once. */
+  /** True once all caches have completed their initial list. */
   filled(): boolean
-  /** All kinds have been listed once. */
+  /** Resolves when all caches have completed their initial list. */
   readonly whenFilled: Promise<unknown>
-  /** Kinds that are still to be listed. */
+  /** Returns the kinds whose initial list has not completed. */
   awaits(): readonly WatchedKind[]
   readonly caches: readonly Cache[]
 }
 
 export type LiveOptions = {
-  /** Empty: all of the cluster. */
+  /** Namespaces to watch. Empty means all namespaces. */
   readonly namespaces: readonly string[]
-  /** Of this process, in events. */
+  /** Name of this process, used as `reportingInstance` in Events. */
   readonly instance: string
   readonly onChange: (kind: WatchedKind, change: Change) => void
   readonly onError: (message: string) => void
 }
 
 export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi => {
-  const places = options.namespaces.length === 0 ? [null] : options.namespaces
-  const caches = [...OWN, ...LABELLED].flatMap((kind) =>
-    places.map((namespace) =>
+  const scopes = options.namespaces.length === 0 ? [null] : options.namespaces
+  const caches = [...CUSTOM_KINDS, ...LABELED_KINDS].flatMap((kind) =>
+    scopes.map((namespace) =>
       newCache(
         kube,
-        { kind, namespace, labels: OWN.includes(kind) ? '' : CLUSTER_LABEL },
+        { kind, namespace, labels: CUSTOM_KINDS.includes(kind) ? '' : CLUSTER_LABEL },
         clock,
         (change) => options.onChange(kind, change),
         options.onError,
@@ -105,7 +105,7 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
       }),
     cached: (kind, namespace, name) => cacheOf(kind, namespace)?.get(namespace, name) ?? null,
     silent: () => (caches.find((c) => c.silentMs() > SILENT_MS)?.of.kind as WatchedKind | undefined) ?? null,
-    look: (kind, name) => lookAt(kube, kind, name),
+    look: (kind, name) => readClusterScoped(kube, kind, name),
     get: (kind, namespace, name) => getOrNull(kube, pathOf(kind, namespace, name)),
     apply: async (object) => {
       const { name, namespace } = object.metadata
@@ -114,10 +114,10 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
       try {
         return await write('PATCH', path + query, object, 'application/apply-patch+yaml')
       } catch (error) {
-        // Of an apply the server takes another uid for a wish to change it.
-        const other =
+        // In an apply, the server rejects a UID mismatch as an invalid change. Report it as a conflict.
+        const uidMismatch =
           error instanceof ApiError && error.code === INVALID && error.message.includes('metadata.uid')
-        throw other ? new ApiError(CONFLICT, error.message, { cause: error }) : error
+        throw uidMismatch ? new ApiError(CONFLICT, error.message, { cause: error }) : error
       }
     },
     patchMetadata: (kind, namespace, name, metadata) =>
@@ -128,7 +128,7 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
       return write('PUT', pathOf(kind as WatchedKind, namespace!, name, 'status'), object)
     },
     delete: (kind, namespace, name, { uid, force = false }) =>
-      goneIsFine(
+      ignoreNotFound(
         write('DELETE', pathOf(kind, namespace, name), {
           apiVersion: 'v1',
           kind: 'DeleteOptions',
@@ -138,7 +138,7 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
         }),
       ),
     evict: (namespace, pod, uid) =>
-      goneIsFine(
+      ignoreNotFound(
         write('POST', pathOf('Pod', namespace, pod, 'eviction'), {
           apiVersion: 'policy/v1',
           kind: 'Eviction',
@@ -150,7 +150,10 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
   })
 }
 
-/** As they were read or written last: nothing lists them, for the right to do so is one to read them all. */
+/**
+ * Adds a cache of the Secrets last read or written. Secrets are not watched, because permission to list them
+ * would allow reading all of them.
+ */
 const withSecrets = (api: LiveApi): LiveApi => {
   const secrets = new Map<string, KubeObject>()
   const keep = <O extends KubeObject | null>(id: string, object: O): O => {
@@ -174,26 +177,26 @@ const withSecrets = (api: LiveApi): LiveApi => {
   }
 }
 
-type Wanted = {
-  /** null: all. */
+type ListFilter = {
+  /** Null matches all namespaces. */
   readonly namespace: string | null
   readonly labels: Readonly<Record<string, string>>
 }
 
-const listed = (caches: readonly (Cache | undefined)[], { namespace, labels }: Wanted): KubeObject[] => {
-  const wanted = Object.entries(labels)
+const listed = (caches: readonly (Cache | undefined)[], { namespace, labels }: ListFilter): KubeObject[] => {
+  const selector = Object.entries(labels)
   const found: KubeObject[] = []
   for (const cache of caches)
     for (const object of cache?.all() ?? [])
       if (
         (namespace === null || object.metadata.namespace === namespace) &&
-        wanted.every(([key, value]) => object.metadata.labels?.[key] === value)
+        selector.every(([key, value]) => object.metadata.labels?.[key] === value)
       )
         found.push(object)
   return found
 }
 
-const goneIsFine = async (done: Promise<unknown>): Promise<void> => {
+const ignoreNotFound = async (done: Promise<unknown>): Promise<void> => {
   try {
     await done
   } catch (error) {
@@ -201,19 +204,22 @@ const goneIsFine = async (done: Promise<unknown>): Promise<void> => {
   }
 }
 
-/** Objects of a page; a node is some ten kilobytes. */
-const PAGE = 200
+/** Page size for lists. A Node object is roughly ten kilobytes. */
+const PAGE_SIZE = 200
 
-const lookAt = async (
+const readClusterScoped = async (
   kube: Pick<Kube, 'ask'>,
-  kind: WideKind,
+  kind: ClusterScopedKind,
   name: string | undefined,
 ): Promise<readonly KubeObject[] | null> => {
   try {
     const path = pathOf(kind, null, name)
     if (name !== undefined) return [(await kube.ask({ method: 'GET', path })) as KubeObject]
     type Page = { readonly items: readonly KubeObject[]; readonly metadata?: { readonly continue?: string } }
-    const { items, metadata } = (await kube.ask({ method: 'GET', path: `${path}?limit=${PAGE}` })) as Page
+    const { items, metadata } = (await kube.ask({
+      method: 'GET',
+      path: `${path}?limit=${PAGE_SIZE}`,
+    })) as Page
     return (metadata?.continue ?? '') === '' ? items : null
   } catch (error) {
     if (error instanceof ApiError && error.code === FORBIDDEN) return null

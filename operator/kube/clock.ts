@@ -1,14 +1,13 @@
-// Time and chance, for whatever waits and backs off: the real ones, and the shape that tests give virtual
-// ones. Refuses: timers that outlive their signal.
+// Clock and randomness for timeouts and backoff. Tests substitute a virtual implementation.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 
 export type Clock = {
-  /** Monotonic, milliseconds. */
+  /** Returns monotonic time in milliseconds. */
   nowMs(): number
-  /** 0 to 1. */
+  /** Returns a random number from 0 to 1. */
   chance(): number
-  /** Resolves after that time, or when the signal is raised. */
+  /** Resolves after `ms`, or earlier if the signal is aborted. */
   wait(ms: number, signal: AbortSignal): Promise<void>
 }
 

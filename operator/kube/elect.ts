@@ -1,5 +1,6 @@
-// Holds the Lease, or waits for it. Losing it ends the work at once: two operators must never plan at the
-// same time. Refuses: to decide (election.ts).
+// Leader election loop: acquires and renews the Lease, or waits for it. The operator stops immediately if it
+// loses the Lease, because two operators must never reconcile at the same time. The decision logic is in
+// election.ts.
 
 import { ApiError, CONFLICT } from '../model/ports.ts'
 import { getOrNull } from './api.ts'
@@ -7,11 +8,11 @@ import type { Clock } from './clock.ts'
 import {
   LEASE_SECONDS,
   type Lease,
-  looked,
   nextMove,
+  type ObservedLease,
+  observeLease,
   RENEW_DEADLINE_MS,
   RETRY_MS,
-  type Watching,
 } from './election.ts'
 import { pathOf } from './kinds.ts'
 import type { Kube } from './kube.ts'
@@ -19,7 +20,7 @@ import type { Kube } from './kube.ts'
 export type Election = {
   readonly namespace: string
   readonly lease: string
-  /** Of this process; unique. */
+  /** Unique holder identity of this process. */
   readonly identity: string
 }
 
@@ -34,9 +35,9 @@ type LeaseObject = {
 }
 
 /**
- * Runs until the signal is raised; then gives the Lease back, so that another operator need not wait.
- * `onChange` hears of each change of who holds it. Resolves with `lost` when a Lease that was held could not
- * be kept: the process has to end.
+ * Runs the election until the signal is aborted, then releases the Lease so that another operator can take
+ * over immediately. Calls `onChange` whenever the holder changes. Resolves with `lost` if a held Lease could
+ * not be renewed; the process must then exit.
  */
 export const elect = async (
   kube: Pick<Kube, 'ask'>,
@@ -45,40 +46,40 @@ export const elect = async (
   signal: AbortSignal,
   onChange: (ours: boolean, holder: string) => void,
 ): Promise<'stopped' | 'lost'> => {
-  let watching: Watching | null = null
+  let watching: ObservedLease | null = null
   let renewedMs: number | null = null
-  let told = ''
+  let lastHolder = ''
   while (!signal.aborted) {
     try {
-      watching = looked(watching, await read(kube, election), clock.nowMs())
+      watching = observeLease(watching, await read(kube, election), clock.nowMs())
       const move = nextMove(watching, election.identity, clock.nowMs())
       if (renewedMs !== null && move.kind !== 'renew') return 'lost'
       if (move.kind !== 'wait') {
-        const askedMs = clock.nowMs()
+        const requestedMs = clock.nowMs()
         const lease: Lease = await write(kube, election, watching.lease, move.kind !== 'renew')
-        watching = looked(watching, lease, clock.nowMs())
-        // From when it was asked: the answer may have taken its time.
-        renewedMs = askedMs
+        watching = observeLease(watching, lease, clock.nowMs())
+        // Count from when the request was sent, since the response may have been delayed.
+        renewedMs = requestedMs
       }
       const holder = watching.lease?.holder ?? ''
-      if (holder !== told) onChange(holder === election.identity, holder)
-      told = holder
+      if (holder !== lastHolder) onChange(holder === election.identity, holder)
+      lastHolder = holder
     } catch {
-      // Refused, or no answer: the deadline decides.
+      // The request failed or timed out. Retry until the renew deadline.
     }
     if (renewedMs !== null && clock.nowMs() - renewedMs > RENEW_DEADLINE_MS) return 'lost'
     await clock.wait(RETRY_MS * (0.8 + 0.4 * clock.chance()), signal)
   }
-  if (renewedMs !== null) await giveBack(kube, election).catch(() => {})
+  if (renewedMs !== null) await release(kube, election).catch(() => {})
   return 'stopped'
 }
 
-/** Shorter than the deadline, so that a request without an answer leaves time for another one. */
+/** Shorter than the renew deadline, so that there is time to retry a request that hangs. */
 const TIMEOUT_MS = 4000
 
 const read = async (kube: Pick<Kube, 'ask'>, { namespace, lease }: Election): Promise<Lease | null> => {
   const object = await getOrNull(
-    { ask: (ask) => kube.ask({ ...ask, timeoutMs: TIMEOUT_MS }) },
+    { ask: (request) => kube.ask({ ...request, timeoutMs: TIMEOUT_MS }) },
     pathOf('Lease', namespace, lease),
   )
   return object === null ? null : leaseOf(object as unknown as LeaseObject)
@@ -96,15 +97,15 @@ const write = async (
   kube: Pick<Kube, 'ask'>,
   { namespace, lease, identity }: Election,
   before: Lease | null,
-  taken: boolean,
+  acquired: boolean,
 ): Promise<Lease> => {
   const now = `${new Date().toISOString().slice(0, 23)}000Z`
-  const transitions = (before?.transitions ?? -1) + (taken ? 1 : 0)
+  const transitions = (before?.transitions ?? -1) + (acquired ? 1 : 0)
   const spec = {
     holderIdentity: identity,
     leaseDurationSeconds: LEASE_SECONDS,
     renewTime: now,
-    ...(taken ? { acquireTime: now } : {}),
+    ...(acquired ? { acquireTime: now } : {}),
     leaseTransitions: Math.max(0, transitions),
   }
   const head = { apiVersion: 'coordination.k8s.io/v1', kind: 'Lease' }
@@ -117,7 +118,7 @@ const write = async (
           body: { ...head, metadata: { name: lease, namespace }, spec },
           timeoutMs,
         })
-      : // The version makes it a question: whoever is second gets 409.
+      : // The resourceVersion makes the write conditional: the second writer gets 409.
         await kube.ask({
           method: 'PATCH',
           path: pathOf('Lease', namespace, lease),
@@ -128,7 +129,7 @@ const write = async (
   return leaseOf(done as LeaseObject)
 }
 
-const giveBack = async (kube: Pick<Kube, 'ask'>, election: Election): Promise<void> => {
+const release = async (kube: Pick<Kube, 'ask'>, election: Election): Promise<void> => {
   const lease = await read(kube, election)
   if (lease?.holder !== election.identity) return
   try {

@@ -1,5 +1,5 @@
-// Two operators and one Lease: never both at work, and no gap longer than the Lease lasts. Time is virtual,
-// the API server a map with versions.
+// Tests leader election between two operators: they never lead at the same time, and failover takes about one
+// lease duration. Uses virtual time and a fake API server.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,7 +8,11 @@ import type { Clock } from './clock.ts'
 import { elect } from './elect.ts'
 import { LEASE_SECONDS } from './election.ts'
 
-type Ask = { method: string; path: string; body?: { metadata: { resourceVersion?: string }; spec: object } }
+type FakeRequest = {
+  method: string
+  path: string
+  body?: { metadata: { resourceVersion?: string }; spec: object }
+}
 
 const server = () => {
   let lease: { metadata: { resourceVersion: string }; spec: Record<string, unknown> } | null = null
@@ -23,7 +27,7 @@ const server = () => {
     holder: () => lease?.spec.holderIdentity,
     kube: (who: string) => ({
       async ask(given: unknown) {
-        const { method, body } = given as Ask
+        const { method, body } = given as FakeRequest
         if (cut.has(who)) throw new ApiError(0, 'no answer')
         if (method === 'GET') {
           if (lease === null) throw new ApiError(NOT_FOUND, 'none')
@@ -53,14 +57,14 @@ const clock = () => {
         signal.addEventListener('abort', () => resolve(), { once: true })
       }),
   }
-  const run = async (ms: number, look: () => void): Promise<void> => {
+  const run = async (ms: number, check: () => void): Promise<void> => {
     for (const until = now + ms; now < until; now += 100) {
       for (const w of waits.filter((one) => one.at <= now)) {
         waits.splice(waits.indexOf(w), 1)
         w.done()
       }
       for (let i = 0; i < 10; i++) await new Promise((resolve) => setImmediate(resolve))
-      look()
+      check()
     }
   }
   return { clock, run, now: () => now }
@@ -85,7 +89,7 @@ const pair = () => {
   return { api, time, start, ended, working, neverBoth }
 }
 
-test('one works, the other waits; stopped in order, the other takes over at once', async () => {
+test('one operator leads, and the other takes over immediately after a graceful stop', async () => {
   const { api, time, start, ended, working, neverBoth } = pair()
   const a = start('a')
   await time.run(1000, neverBoth)
@@ -99,7 +103,7 @@ test('one works, the other waits; stopped in order, the other takes over at once
   assert.equal(api.holder(), 'b')
 })
 
-test('one that is cut off ends before another one begins, and that is not later than the Lease lasts', async () => {
+test('a partitioned leader stops before the other takes over, within about one lease duration', async () => {
   const { api, time, start, ended, working, neverBoth } = pair()
   start('a')
   await time.run(1000, neverBoth)
@@ -119,7 +123,7 @@ test('one that is cut off ends before another one begins, and that is not later 
   assert.ok(begunAt - cutAt < (LEASE_SECONDS + 5) * 1000, `${begunAt - cutAt} ms`)
 })
 
-test('a renewal that comes in time keeps the Lease, also over errors between', async () => {
+test('the leader keeps the Lease through errors shorter than the renew deadline', async () => {
   const { api, time, start, ended, working, neverBoth } = pair()
   start('a')
   await time.run(1000, neverBoth)

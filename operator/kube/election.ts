@@ -1,9 +1,9 @@
-// Which of several operators works: whoever holds the Lease. Time is counted from when this process saw the
-// Lease change, by its own clock, so clocks need not agree. Refuses: sockets and clocks; elect.ts has them.
+// Decision logic for Lease-based leader election, without I/O (see elect.ts). Expiry is measured on the local
+// clock from when this process last saw the Lease change, so clocks need not be synchronized.
 
-/** A Lease as it is (coordination.k8s.io/v1). */
+/** The relevant fields of a coordination.k8s.io/v1 Lease. */
 export type Lease = {
-  /** '' : nobody. */
+  /** Holder identity, or '' if the Lease is not held. */
   readonly holder: string
   readonly renewTime: string
   readonly durationSeconds: number
@@ -13,28 +13,33 @@ export type Lease = {
 
 export const LEASE_SECONDS = 15
 /**
- * The holder stops working when it could not renew for so long: before anybody else may begin, milliseconds.
+ * The leader stops if it cannot renew for this long. It is shorter than the lease duration, so the leader
+ * stops before another can start.
  */
 export const RENEW_DEADLINE_MS = 10_000
 export const RETRY_MS = 2000
 
-/** What is known of the Lease: its last state that differed, and since when. */
-export type Watching = { readonly lease: Lease | null; readonly sinceMs: number }
+/** The last observed Lease and the time when that version was first seen. */
+export type ObservedLease = { readonly lease: Lease | null; readonly sinceMs: number }
 
-export const looked = (before: Watching | null, lease: Lease | null, nowMs: number): Watching =>
+export const observeLease = (
+  before: ObservedLease | null,
+  lease: Lease | null,
+  nowMs: number,
+): ObservedLease =>
   before !== null && before.lease?.resourceVersion === lease?.resourceVersion
     ? before
     : { lease, sinceMs: nowMs }
 
 export type Move =
   | { readonly kind: 'create' }
-  /** Ours already. */
+  /** This process already holds the Lease. */
   | { readonly kind: 'renew' }
-  /** Nobody's, or of one that has not renewed it. */
+  /** The Lease is free or expired. */
   | { readonly kind: 'take' }
   | { readonly kind: 'wait' }
 
-export const nextMove = ({ lease, sinceMs }: Watching, own: string, nowMs: number): Move => {
+export const nextMove = ({ lease, sinceMs }: ObservedLease, own: string, nowMs: number): Move => {
   if (lease === null) return { kind: 'create' }
   if (lease.holder === own) return { kind: 'renew' }
   if (lease.holder === '' || nowMs - sinceMs > lease.durationSeconds * 1000) return { kind: 'take' }

@@ -1,6 +1,5 @@
-// Events for `kubectl describe` and `kubectl get events`: events.k8s.io/v1, the same one counted up instead
-// of written again. Refuses: to fail a pass, to wait for, and more than a few a minute about one object: what
-// repeats goes into a count.
+// Records Kubernetes Events (events.k8s.io/v1). A repeated event increments the series count of the existing
+// Event, which is written at most once a minute. Failures are counted and never fail a reconcile.
 
 import type { EventNote } from '../model/ports.ts'
 import type { Clock } from './clock.ts'
@@ -8,23 +7,22 @@ import { pathOf } from './kinds.ts'
 import type { Kube } from './kube.ts'
 
 /**
- * The same event within this is counted, not made anew, milliseconds; the API server forgets events after an
- * hour.
+ * Window in which a repeated event extends the existing series. The API server expires Events after an hour.
  */
 const SERIES_MS = 30 * 60_000
-/** A count is written at most so often, milliseconds. */
+/** Minimum interval between writes of a series count. */
 const COUNT_EVERY_MS = 60_000
-/** Events remembered; older ones are made anew. */
-const MOST = 1000
-/** Most bytes of a note that the API server takes. */
-const NOTE_BYTES = 1000
+/** Maximum number of events remembered for deduplication. */
+const MAX_REMEMBERED = 1000
+/** Maximum note length in bytes, within the API server's limit. */
+const MAX_NOTE_BYTES = 1000
 const NAME_LETTERS = 8
 
-type Told = { readonly name: string; readonly firstMs: number; count: number; writtenMs: number }
+type RecordedEvent = { readonly name: string; readonly firstMs: number; count: number; writtenMs: number }
 
 export type Events = {
   tell(note: EventNote): Promise<void>
-  /** Events that the API server refused. */
+  /** Number of Event writes that failed. */
   readonly counts: { refused: number }
 }
 
@@ -33,11 +31,11 @@ export const newEvents = (
   instance: string,
   clock: Pick<Clock, 'nowMs' | 'chance'>,
 ): Events => {
-  const told = new Map<string, Told>()
+  const recorded = new Map<string, RecordedEvent>()
   const counts = { refused: 0 }
   const time = (): string => `${new Date().toISOString().slice(0, 23)}000Z`
 
-  const make = async ({ about, type, reason, message }: EventNote): Promise<Told> => {
+  const make = async ({ about, type, reason, message }: EventNote): Promise<RecordedEvent> => {
     const { metadata } = about
     const nowMs = clock.nowMs()
     const letters = Math.floor(clock.chance() * 36 ** NAME_LETTERS)
@@ -56,7 +54,7 @@ export const newEvents = (
         type,
         reason,
         action: reason,
-        note: short(message),
+        note: truncate(message),
         reportingController: 'skep.dev/operator',
         reportingInstance: instance,
         regarding: {
@@ -72,7 +70,7 @@ export const newEvents = (
     return { name, firstMs: nowMs, count: 1, writtenMs: nowMs }
   }
 
-  const count = async (note: EventNote, before: Told): Promise<void> => {
+  const count = async (note: EventNote, before: RecordedEvent): Promise<void> => {
     before.count++
     if (clock.nowMs() - before.writtenMs < COUNT_EVERY_MS) return
     before.writtenMs = clock.nowMs()
@@ -88,21 +86,21 @@ export const newEvents = (
     counts,
     async tell(note) {
       const key = [note.about.metadata.uid, note.type, note.reason, note.message].join('\n')
-      const before = told.get(key)
+      const before = recorded.get(key)
       try {
         if (before !== undefined && clock.nowMs() - before.firstMs < SERIES_MS) await count(note, before)
         else {
-          told.delete(key)
-          told.set(key, await make(note))
-          if (told.size > MOST) told.delete(told.keys().next().value!)
+          recorded.delete(key)
+          recorded.set(key, await make(note))
+          if (recorded.size > MAX_REMEMBERED) recorded.delete(recorded.keys().next().value!)
         }
       } catch {
         counts.refused++
-        told.delete(key)
+        recorded.delete(key)
       }
     },
   }
 }
 
-const short = (text: string): string =>
-  Buffer.byteLength(text) <= NOTE_BYTES ? text : `${text.slice(0, NOTE_BYTES / 4 - 3)}...`
+const truncate = (text: string): string =>
+  Buffer.byteLength(text) <= MAX_NOTE_BYTES ? text : `${text.slice(0, MAX_NOTE_BYTES / 4 - 3)}...`

@@ -1,21 +1,20 @@
-// Where the API server keeps each kind that the operator touches.
-// Refuses: discovery; these are all.
+// API paths of the kinds that the operator uses. The table is static; API discovery is not used.
 
-import type { WatchedKind, WideKind } from '../model/ports.ts'
+import type { ClusterScopedKind, WatchedKind } from '../model/ports.ts'
 import { GROUP, VERSION } from '../model/types.ts'
 
-export type Kind = WatchedKind | WideKind | 'Lease' | 'Event'
+export type Kind = WatchedKind | ClusterScopedKind | 'Lease' | 'Event'
 
 const at = (base: string, plural: string): { readonly base: string; readonly plural: string } => ({
   base,
   plural,
 })
-const OWN = `/apis/${GROUP}/${VERSION}`
+const SKEP_API = `/apis/${GROUP}/${VERSION}`
 
 export const KINDS: Readonly<Record<Kind, { readonly base: string; readonly plural: string }>> = {
-  TrackerCluster: at(OWN, 'trackerclusters'),
-  TorrentPolicy: at(OWN, 'torrentpolicies'),
-  TrackerBackup: at(OWN, 'trackerbackups'),
+  TrackerCluster: at(SKEP_API, 'trackerclusters'),
+  TorrentPolicy: at(SKEP_API, 'torrentpolicies'),
+  TrackerBackup: at(SKEP_API, 'trackerbackups'),
   ConfigMap: at('/api/v1', 'configmaps'),
   Secret: at('/api/v1', 'secrets'),
   ServiceAccount: at('/api/v1', 'serviceaccounts'),
@@ -33,11 +32,14 @@ export const KINDS: Readonly<Record<Kind, { readonly base: string; readonly plur
   Event: at('/apis/events.k8s.io/v1', 'events'),
 }
 
-/** Of one object, or (without a name) of all of a kind; `namespace` null: of all namespaces. */
+/**
+ * Returns the API path of an object, or of the collection if `name` is omitted. A null `namespace` means
+ * cluster scope. `part` is a subresource.
+ */
 export const pathOf = (kind: Kind, namespace: string | null, name?: string, part?: string): string => {
   const { base, plural } = KINDS[kind]
-  const place = namespace === null ? base : `${base}/namespaces/${encodeURIComponent(namespace)}`
-  return [place, plural, name === undefined ? undefined : encodeURIComponent(name), part]
+  const prefix = namespace === null ? base : `${base}/namespaces/${encodeURIComponent(namespace)}`
+  return [prefix, plural, name === undefined ? undefined : encodeURIComponent(name), part]
     .filter((piece) => piece !== undefined)
     .join('/')
 }

@@ -1,5 +1,5 @@
-// Streams of the API server end, break off, or are given up: each has to be noticed, or a watch is stuck for
-// ever.
+// Tests that the end, failure or abort of a response stream is always detected. Otherwise a watch would hang
+// forever.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -8,7 +8,7 @@ import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { linesOf } from './kube.ts'
 
-/** A response to a request on loopback, and what the server does with it. */
+/** Opens a streaming HTTP response on loopback and returns its client and server sides. */
 const stream = async (
   t: { after(end: () => void): void },
   signal?: AbortSignal,
@@ -20,21 +20,21 @@ const stream = async (
     server.closeAllConnections()
     server.close()
   })
-  const asked = once(server, 'request')
+  const received = once(server, 'request')
   const request = get({
     port: (server.address() as AddressInfo).port,
     host: '127.0.0.1',
     ...(signal === undefined ? {} : { signal }),
   })
   request.on('error', () => {})
-  const [, far] = (await asked) as [IncomingMessage, ServerResponse]
+  const [, far] = (await received) as [IncomingMessage, ServerResponse]
   far.writeHead(200)
   far.flushHeaders()
   const [response] = (await once(request, 'response')) as [IncomingMessage]
   return { response, far }
 }
 
-test('lines come whole, however the bytes are cut; an end is an end', async (t) => {
+test('lines are reassembled from arbitrary chunks, and a clean end resolves', async (t) => {
   const { response, far } = await stream(t)
   const lines: string[] = []
   const done = linesOf(response, (line) => lines.push(line))
@@ -45,7 +45,7 @@ test('lines come whole, however the bytes are cut; an end is an end', async (t) 
   assert.deepEqual(lines, ['{"a":1}', '{"name":"größe"}', '{"b":2}'])
 })
 
-test('a connection that breaks off is an error, not silence', async (t) => {
+test('a broken connection rejects with ApiError', async (t) => {
   const { response, far } = await stream(t)
   const lines: string[] = []
   const done = linesOf(response, (line) => lines.push(line))
@@ -56,7 +56,7 @@ test('a connection that breaks off is an error, not silence', async (t) => {
   assert.deepEqual(lines, ['{"a":1}'])
 })
 
-test('a stream that is given up ends as well', async (t) => {
+test('an aborted stream rejects with ApiError', async (t) => {
   const stop = new AbortController()
   const { response } = await stream(t, stop.signal)
   const done = linesOf(response, () => {})

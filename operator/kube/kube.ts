@@ -1,7 +1,6 @@
-// The API server over HTTPS: where it is, who we are, requests and streams. The only importer of
-// @kubernetes/client-node, of which only the configuration is used (kubeconfig, service account,
-// certificates): its generated calls know no server-side apply of plain objects, and its watches have stalled
-// in the field. Refuses: retries, and knowing kinds (kinds.ts).
+// Minimal HTTPS client for the Kubernetes API, with plain and streaming requests and no retries.
+// @kubernetes/client-node is used only to load the kubeconfig or service account credentials: its generated
+// clients do not support server-side apply of plain objects, and its watches are known to stall.
 
 import { readFileSync } from 'node:fs'
 import { request as httpRequest, type IncomingMessage } from 'node:http'
@@ -10,16 +9,16 @@ import type { Readable } from 'node:stream'
 import { KubeConfig } from '@kubernetes/client-node'
 import { ApiError } from '../model/ports.ts'
 
-/** A request without an answer fails after this, milliseconds. */
-const REQUEST_MS = 15_000
-/** Largest answer taken, bytes: a page of a list. */
-const ANSWER_BYTES = 64 * 1024 * 1024
-/** Where a service account's namespace is mounted. */
+/** Default request timeout. */
+const REQUEST_TIMEOUT_MS = 15_000
+/** Maximum size of a response, such as one page of a list. */
+const MAX_RESPONSE_BYTES = 64 * 1024 * 1024
+/** File with the service account's namespace. */
 const NAMESPACE_FILE = '/var/run/secrets/kubernetes.io/serviceaccount/namespace'
 
-export type Ask = {
+export type KubeRequest = {
   readonly method: 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE'
-  /** With its query. */
+  /** Request path, including the query string. */
   readonly path: string
   readonly body?: unknown
   readonly contentType?: string
@@ -28,18 +27,21 @@ export type Ask = {
 
 export type Kube = {
   readonly server: string
-  /** Of the service account, or of the kubeconfig's context. */
+  /** Namespace of the service account or of the current kubeconfig context. */
   readonly namespace: string
-  /** JSON of the answer. Rejects with ApiError. */
-  ask(ask: Ask): Promise<unknown>
+  /** Sends a request and returns the parsed JSON response. Rejects with `ApiError`. */
+  ask(ask: KubeRequest): Promise<unknown>
   /**
-   * Lines of an answer that goes on, until it ends or `signal` does. Rejects with ApiError if it does not
-   * begin.
+   * Streams a response line by line until it ends or `signal` is aborted. Rejects with `ApiError` if the
+   * request fails or the stream breaks.
    */
   lines(path: string, signal: AbortSignal, onOpen: () => void, onLine: (line: string) => void): Promise<void>
 }
 
-/** In a pod its service account, elsewhere $KUBECONFIG or ~/.kube/config. Throws if there is neither. */
+/**
+ * Creates a client from $KUBECONFIG, ~/.kube/config or the pod's service account. Throws if no cluster is
+ * configured.
+ */
 export const openKube = (): Kube => {
   const config = new KubeConfig()
   config.loadFromDefault()
@@ -48,11 +50,12 @@ export const openKube = (): Kube => {
   return {
     server: cluster.server,
     namespace: ownNamespace(config),
-    ask: async (ask) => parsed(ask, await answerOf(await send(config, cluster.server, ask, undefined))),
+    ask: async (ask) =>
+      parseResponse(ask, await readResponse(await send(config, cluster.server, ask, undefined))),
     async lines(path, signal, onOpen, onLine) {
-      const ask: Ask = { method: 'GET', path }
+      const ask: KubeRequest = { method: 'GET', path }
       const response = await send(config, cluster.server, ask, signal)
-      if (response.statusCode !== 200) parsed(ask, await answerOf(response))
+      if (response.statusCode !== 200) parseResponse(ask, await readResponse(response))
       onOpen()
       await linesOf(response, onLine)
     },
@@ -60,8 +63,8 @@ export const openKube = (): Kube => {
 }
 
 /**
- * Resolves when the stream ends, rejects with ApiError (code 0) when it breaks off, however: a watch that
- * waits for a stream which is gone is stuck for ever. Lines have a limit.
+ * Calls `onLine` for each line of the stream. Resolves on a clean end. Rejects with `ApiError` (code 0) on
+ * any other kind of close or an oversized line, so that a watch never waits on a dead stream.
  */
 export const linesOf = (stream: Readable, onLine: (line: string) => void): Promise<void> =>
   new Promise((resolve, reject) => {
@@ -71,8 +74,8 @@ export const linesOf = (stream: Readable, onLine: (line: string) => void): Promi
     stream.on('data', (piece: string) => {
       const lines = (rest + piece).split('\n')
       rest = lines.pop()!
-      if (rest.length > ANSWER_BYTES)
-        stream.destroy(new Error(`a line of more than ${ANSWER_BYTES} characters`))
+      if (rest.length > MAX_RESPONSE_BYTES)
+        stream.destroy(new Error(`a line of more than ${MAX_RESPONSE_BYTES} characters`))
       for (const line of lines) if (line !== '') onLine(line)
     })
     stream.on('end', () => {
@@ -81,7 +84,7 @@ export const linesOf = (stream: Readable, onLine: (line: string) => void): Promi
     const broken = (why: string, cause?: Error): void =>
       reject(new ApiError(0, `the stream broke off: ${why}`, cause === undefined ? {} : { cause }))
     stream.on('error', (error) => broken(error.message, error))
-    // Always the last event, whatever came before.
+    // `close` is always the last event.
     stream.on('close', () => (ended ? resolve() : broken('closed')))
   })
 
@@ -96,7 +99,7 @@ const ownNamespace = (config: KubeConfig): string => {
 const send = async (
   config: KubeConfig,
   server: string,
-  { method, path, body, contentType = 'application/json', timeoutMs = REQUEST_MS }: Ask,
+  { method, path, body, contentType = 'application/json', timeoutMs = REQUEST_TIMEOUT_MS }: KubeRequest,
   signal: AbortSignal | undefined,
 ): Promise<IncomingMessage> => {
   const url = new URL(path, server)
@@ -111,13 +114,13 @@ const send = async (
     },
   }
   await config.applyToHTTPSOptions(options)
-  keptAlive(options.agent)
+  enableKeepAlive(options.agent)
   return await new Promise((resolve, reject) => {
     const fail = (cause: Error): void =>
       reject(new ApiError(0, `${method} ${url.pathname}: ${cause.message}`, { cause }))
     const make = url.protocol === 'http:' ? httpRequest : httpsRequest
     const outgoing = make(url, { ...options, ...(signal === undefined ? {} : { signal }) })
-    // Also for streams: it is the answer's head that must come in time.
+    // The timeout covers only the response headers, so it also applies to streams.
     const timer = setTimeout(() => outgoing.destroy(new Error(`no answer in ${timeoutMs} ms`)), timeoutMs)
     outgoing.on('error', (error) => {
       clearTimeout(timer)
@@ -133,24 +136,25 @@ const send = async (
 }
 
 /**
- * The agent is made by the library, once for each cluster; without this each request would shake hands anew.
+ * Enables keep-alive on the agent that the library creates for each cluster. Without it, every request needs
+ * a TLS handshake.
  */
-const keptAlive = (agent: RequestOptions['agent']): void => {
+const enableKeepAlive = (agent: RequestOptions['agent']): void => {
   if (typeof agent !== 'object') return
   const own = agent as Agent & { keepAlive?: boolean }
   own.keepAlive = true
 }
 
-type Answer = { readonly code: number; readonly text: string }
+type RawResponse = { readonly code: number; readonly text: string }
 
-const answerOf = async (response: IncomingMessage): Promise<Answer> => {
-  const timer = setTimeout(() => response.destroy(new Error('the answer does not end')), REQUEST_MS)
+const readResponse = async (response: IncomingMessage): Promise<RawResponse> => {
+  const timer = setTimeout(() => response.destroy(new Error('the answer does not end')), REQUEST_TIMEOUT_MS)
   try {
     const pieces: Buffer[] = []
     let bytes = 0
     for await (const piece of response) {
       bytes += (piece as Buffer).length
-      if (bytes > ANSWER_BYTES) throw new Error(`an answer of more than ${ANSWER_BYTES} bytes`)
+      if (bytes > MAX_RESPONSE_BYTES) throw new Error(`an answer of more than ${MAX_RESPONSE_BYTES} bytes`)
       pieces.push(piece as Buffer)
     }
     return { code: response.statusCode ?? 0, text: Buffer.concat(pieces).toString('utf8') }
@@ -161,18 +165,18 @@ const answerOf = async (response: IncomingMessage): Promise<Answer> => {
   }
 }
 
-const parsed = ({ method, path }: Ask, { code, text }: Answer): unknown => {
+const parseResponse = ({ method, path }: KubeRequest, { code, text }: RawResponse): unknown => {
   if (code >= 200 && code < 300) return text === '' ? {} : JSON.parse(text)
   throw new ApiError(code, `${method} ${path.split('?')[0]}: ${code} ${messageOf(text)}`)
 }
 
-/** Of a Status object, or the beginning of whatever a proxy said. */
+/** Returns the message of a Status object, or the start of any other error body. */
 const messageOf = (text: string): string => {
   try {
     const { message } = JSON.parse(text) as { message?: unknown }
     if (typeof message === 'string') return message
   } catch {
-    // No JSON: a gateway's own page.
+    // Not JSON, for example a proxy's error page.
   }
   return text.slice(0, 200)
 }

@@ -1,5 +1,5 @@
-// A list that is kept up to date against a server that breaks off, forgets, and falls silent. Time is
-// virtual.
+// Tests the watch cache against a fake server that disconnects, expires resource versions and stalls. Uses
+// virtual time.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -13,7 +13,7 @@ const pod = (name: string, version: number): KubeObject => ({
   metadata: { name, namespace: 'ns', uid: `u-${name}`, resourceVersion: String(version) },
 })
 
-/** Time that goes on when all are waiting, as far as the next of them. */
+/** Returns a virtual clock that moves only when `advance` is called. */
 const virtual = (): Clock & { advance(ms: number): void } => {
   let now = 0
   const waits = new Set<{ at: number; done: () => void }>()
@@ -40,8 +40,8 @@ const virtual = (): Clock & { advance(ms: number): void } => {
   }
 }
 
-/** What happens when everything that can go on has gone on. */
-const settled = async (): Promise<void> => {
+/** Waits until pending asynchronous work has run. */
+const flush = async (): Promise<void> => {
   for (let i = 0; i < 20; i++) await new Promise((resolve) => setImmediate(resolve))
 }
 
@@ -108,9 +108,9 @@ const world = () => {
   }
 }
 
-test('it lists, then watches from there, and follows what happens', async () => {
+test("lists, then watches from the list's resource version and applies events", async () => {
   const w = world()
-  await settled()
+  await flush()
   assert.ok(w.cache.filled())
   assert.deepEqual(w.names(), ['a@5', 'b@6'])
   assert.equal(w.lastAsked().get('resourceVersion'), '10')
@@ -124,26 +124,26 @@ test('it lists, then watches from there, and follows what happens', async () => 
   await w.stop()
 })
 
-test('a watch that ends goes on where it was, bookmarks included, without a list', async () => {
+test('a closed watch resumes from the last resource version or bookmark without relisting', async () => {
   const w = world()
-  await settled()
+  await flush()
   w.stream().say('BOOKMARK', { metadata: { resourceVersion: '42' } })
   w.stream().end()
-  await settled()
+  await flush()
   assert.equal(w.lastAsked().get('resourceVersion'), '42')
   assert.equal(w.cache.counts.lists, 1)
   await w.stop()
 })
 
-test('after 410 it lists again, and says what came and went meanwhile', async () => {
+test('relists after 410 Gone and reports the objects added and deleted in between', async () => {
   const w = world()
-  await settled()
+  await flush()
   w.changes.length = 0
   w.setList(90, pod('a', 5), pod('d', 80))
   w.stream().say('ERROR', { code: 410, message: 'too old resource version' })
-  await settled()
+  await flush()
   w.clock.advance(20_000)
-  await settled()
+  await flush()
   assert.deepEqual(w.changes, ['gone b', 'put d'])
   assert.equal(w.lastAsked().get('resourceVersion'), '90')
   assert.equal(w.cache.counts.errors, 1)
@@ -151,41 +151,41 @@ test('after 410 it lists again, and says what came and went meanwhile', async ()
   await w.stop()
 })
 
-test('a stream without a word is taken for dead and begun anew; bookmarks keep it alive', async () => {
+test('an idle watch is restarted, and bookmarks count as activity', async () => {
   const w = world()
-  await settled()
+  await flush()
   for (let i = 0; i < 5; i++) {
     w.clock.advance(60_000)
     w.stream().say('BOOKMARK', { metadata: { resourceVersion: String(50 + i) } })
-    await settled()
+    await flush()
   }
   assert.equal(w.cache.counts.watches, 1)
   for (let i = 0; i < 4; i++) {
     w.clock.advance(50_000)
-    await settled()
+    await flush()
   }
   assert.ok(w.cache.counts.watches >= 2)
   assert.equal(w.lastAsked().get('resourceVersion'), '54')
   await w.stop()
 })
 
-test('no server: tried again, slower and slower, and it says since when nothing was heard', async () => {
+test('retries with backoff while the server is unreachable, and reports the time since last contact', async () => {
   const w = world()
-  await settled()
+  await flush()
   w.refuse(new ApiError(0, 'connection refused'))
   w.stream().fail(new ApiError(0, 'reset'))
   for (let i = 0; i < 60; i++) {
-    await settled()
+    await flush()
     w.clock.advance(5000)
   }
   assert.ok(w.cache.silentMs() > SILENT_MS)
   assert.ok(w.cache.idleMs() < 30_000, 'it goes on trying')
-  // Doubling from 200 ms to 15 s: some 25 tries in five minutes, not thousands.
+  // Backoff doubles from 200 ms to 15 s, which gives about 25 attempts in five minutes.
   assert.ok(w.cache.counts.watches < 40, `${w.cache.counts.watches} tries`)
   assert.deepEqual(w.names(), ['a@5', 'b@6'])
   w.refuse(null)
   w.clock.advance(20_000)
-  await settled()
+  await flush()
   assert.equal(w.cache.silentMs() < 1000, true)
   assert.equal(w.cache.counts.lists, 1, 'without an answer nothing says that the list is needed')
   await w.stop()

@@ -1,57 +1,60 @@
-// A list that is kept up to date: one kind in one namespace (or all). Lists, watches from there, and begins
-// again after 410 or whatever breaks. A stream that says nothing is taken for dead: bookmarks come each
-// minute, and TCP alone does not notice a cable that was pulled. Refuses: to be believed silently; it says
-// when it last heard from the server.
+// Informer-style cache of one kind in one namespace or all namespaces. It lists, watches from the list's
+// resource version, and relists after 410 Gone or any other error response. An idle watch is restarted,
+// because bookmarks arrive every minute and TCP alone does not detect a dead connection. The cache reports
+// how long ago it last heard from the server.
 
 import { ApiError, type KubeObject } from '../model/ports.ts'
 import type { Clock } from './clock.ts'
 import { apiVersionOf, type Kind, pathOf } from './kinds.ts'
 import type { Kube } from './kube.ts'
 
-/** Without a line of a watch for so long it is begun anew, milliseconds; bookmarks come about every 60 s. */
-const QUIET_MS = 90_000
-/** Without success for so long what the list shows cannot be believed, milliseconds. */
+/** A watch is restarted after this long without an event. Bookmarks arrive about every 60 s. */
+const IDLE_TIMEOUT_MS = 90_000
+/** The cache is considered stale after this long without contact with the server. */
 export const SILENT_MS = 120_000
-/** Objects a page of a list. */
-const PAGE = 500
-const BACKOFF_FIRST_MS = 200
-const BACKOFF_MOST_MS = 15_000
+/** Number of objects per list page. */
+const PAGE_SIZE = 500
+const INITIAL_BACKOFF_MS = 200
+const MAX_BACKOFF_MS = 15_000
 
-export type WatchOf = {
+export type WatchTarget = {
   readonly kind: Kind
-  /** null: all. */
+  /** Null means all namespaces. */
   readonly namespace: string | null
-  /** Label selector; '' : all. */
+  /** Label selector. Empty matches all objects. */
   readonly labels: string
 }
 
 export type Change = { readonly type: 'put' | 'gone'; readonly object: KubeObject }
 
 export type Cache = {
-  readonly of: WatchOf
+  readonly of: WatchTarget
   get(namespace: string, name: string): KubeObject | null
   all(): Iterable<KubeObject>
-  /** Listed once. */
+  /** True once the initial list has completed. */
   readonly filled: () => boolean
   readonly whenFilled: Promise<void>
-  /** Milliseconds since the server was last heard of. */
+  /** Returns the milliseconds since the last contact with the server. */
   silentMs(): number
-  /** Milliseconds since it was last heard of or tried: where this grows, the loop itself is stuck. */
+  /**
+   * Returns the milliseconds since the last contact or attempt. A large value means that the loop itself is
+   * stuck.
+   */
   idleMs(): number
-  /** Watches that were begun, and lists; for metrics. */
+  /** Numbers of watches started, lists and errors, for metrics. */
   readonly counts: { watches: number; lists: number; errors: number }
-  /** Clock when the signal is raised. Never rejects. */
+  /** Runs until the signal is aborted. Never rejects. */
   run(signal: AbortSignal): Promise<void>
 }
 
-type Line = {
+type WatchEvent = {
   readonly type: string
   readonly object: KubeObject & { readonly code?: number; readonly message?: string }
 }
 
 export const newCache = (
   kube: Pick<Kube, 'ask' | 'lines'>,
-  of: WatchOf,
+  of: WatchTarget,
   clock: Clock,
   onChange: (change: Change) => void,
   onError: (message: string) => void = () => {},
@@ -78,25 +81,25 @@ export const newCache = (
 
   const list = async (): Promise<void> => {
     counts.lists++
-    const there = new Map<string, KubeObject>()
+    const current = new Map<string, KubeObject>()
     let next = ''
     let listed: string
     do {
-      const path = query({ limit: String(PAGE), ...(next === '' ? {} : { continue: next }) })
+      const path = query({ limit: String(PAGE_SIZE), ...(next === '' ? {} : { continue: next }) })
       const page = (await kube.ask({ method: 'GET', path })) as {
         metadata: { resourceVersion: string; continue?: string }
         items: readonly KubeObject[]
       }
-      // Items of a list do not say what they are.
+      // List items omit `kind` and `apiVersion`.
       for (const item of page.items) {
         const object = { ...item, kind: of.kind, apiVersion: apiVersionOf(of.kind) }
-        there.set(keyOf(object), object)
+        current.set(keyOf(object), object)
       }
       next = page.metadata.continue ?? ''
       listed = page.metadata.resourceVersion
     } while (next !== '')
-    for (const [key, object] of objects) if (!there.has(key)) drop(object)
-    for (const [key, object] of there)
+    for (const [key, object] of objects) if (!current.has(key)) drop(object)
+    for (const [key, object] of current)
       if (objects.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion) put(object)
     version = listed
     filled = true
@@ -104,8 +107,8 @@ export const newCache = (
     heardMs = clock.nowMs()
   }
 
-  const take = (text: string): void => {
-    const { type, object } = JSON.parse(text) as Line
+  const handleEvent = (text: string): void => {
+    const { type, object } = JSON.parse(text) as WatchEvent
     if (type === 'ERROR') throw new ApiError(object.code ?? 0, object.message ?? 'the watch failed')
     version = object.metadata.resourceVersion ?? version
     if (type === 'DELETED') drop(object)
@@ -122,8 +125,8 @@ export const newCache = (
     }
     const quiet = (async () => {
       while (!end.aborted) {
-        await clock.wait(Math.max(1, lineMs + QUIET_MS - clock.nowMs()), end)
-        if (clock.nowMs() - lineMs >= QUIET_MS) stop.abort()
+        await clock.wait(Math.max(1, lineMs + IDLE_TIMEOUT_MS - clock.nowMs()), end)
+        if (clock.nowMs() - lineMs >= IDLE_TIMEOUT_MS) stop.abort()
       }
     })()
     const path = query({
@@ -132,24 +135,24 @@ export const newCache = (
       resourceVersion: version!,
       timeoutSeconds: String(Math.round(240 + 120 * clock.chance())),
     })
-    let fault: unknown = null
+    let eventError: unknown = null
     try {
       await kube.lines(path, end, heard, (line) => {
         heard()
         try {
-          take(line)
+          handleEvent(line)
         } catch (error) {
-          fault = error
+          eventError = error
           stop.abort()
         }
       })
     } catch (error) {
-      if (fault === null && !end.aborted) throw error
+      if (eventError === null && !end.aborted) throw error
     } finally {
       stop.abort()
       await quiet
     }
-    if (fault !== null) throw fault
+    if (eventError !== null) throw eventError
   }
 
   return {
@@ -171,13 +174,13 @@ export const newCache = (
           failures = 0
         } catch (error) {
           counts.errors++
-          // Without an answer the watch goes on where it was. After any other (410: too long ago) only a list
-          // says what was missed.
+          // After a connection error, resume from the same resource version. After any other error, such as
+          // 410 Gone, relist to find the missed changes.
           if (!(error instanceof ApiError) || error.code !== 0) version = null
           if (!signal.aborted)
             onError(`${of.kind}: ${error instanceof Error ? error.message : String(error)}`)
-          const most = Math.min(BACKOFF_MOST_MS, BACKOFF_FIRST_MS * 2 ** Math.min(failures++, 10))
-          await clock.wait(most * (0.5 + clock.chance() / 2), signal)
+          const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures++, 10))
+          await clock.wait(backoffMs * (0.5 + clock.chance() / 2), signal)
         }
     },
   }

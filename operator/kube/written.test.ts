@@ -1,10 +1,10 @@
-// A pass must know that its caches have not seen yet what the operator wrote last; and must not wait for
-// ever.
+// Tests that a reconcile detects caches that lag behind the operator's own writes, and that it does not wait
+// forever.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Api, KubeObject } from '../model/ports.ts'
-import { newWritten } from './written.ts'
+import { newWriteTracker } from './written.ts'
 
 const set = (version: string, more: object = {}): KubeObject => ({
   apiVersion: 'apps/v1',
@@ -13,18 +13,18 @@ const set = (version: string, more: object = {}): KubeObject => ({
 })
 const showing = (object: KubeObject | null): Pick<Api, 'cached'> => ({ cached: () => object })
 
-test('behind until the cache shows what was written, or something newer', () => {
-  const written = newWritten()
+test('a cache is behind until it shows the written version or a newer one', () => {
+  const written = newWriteTracker()
   written.wrote(set('9'), 0)
   assert.equal(written.behind(showing(null), 1), 'StatefulSet demo')
   assert.equal(written.behind(showing(set('8')), 1), 'StatefulSet demo')
   assert.equal(written.behind(showing(set('10')), 1), null)
-  // Once seen, never waited for again.
+  // A write that was observed once is no longer tracked.
   assert.equal(written.behind(showing(null), 1), null)
 })
 
-test('behind until what was deleted is gone, or on its way', () => {
-  const written = newWritten()
+test('a cache is behind until the deleted object is gone or terminating', () => {
+  const written = newWriteTracker()
   written.deleted('StatefulSet', 'ns', 'demo', 'u-1', 0)
   assert.equal(written.behind(showing(set('8')), 1), 'StatefulSet demo')
   assert.equal(written.behind(showing(set('8', { deletionTimestamp: 'now' })), 1), null)
@@ -32,8 +32,8 @@ test('behind until what was deleted is gone, or on its way', () => {
   assert.equal(written.behind(showing(set('12', { uid: 'u-2' })), 1), null)
 })
 
-test('whoever undid it meanwhile does not hold everything up', () => {
-  const written = newWritten()
+test('a write that never appears in the cache expires after 30 s', () => {
+  const written = newWriteTracker()
   written.wrote(set('9'), 0)
   assert.equal(written.behind(showing(null), 29_000), 'StatefulSet demo')
   assert.equal(written.behind(showing(null), 31_000), null)

@@ -1,36 +1,37 @@
-// What the operator has last written of one cluster, so that a pass can tell whether the caches have seen it:
-// a plan made on an older view would do the same thing twice. Refuses: to wait for ever; what a cache does
-// not show after a while was undone by somebody else.
+// Tracks the operator's recent writes for one cluster, so that a reconcile can tell whether the caches have
+// caught up. Planning from a stale cache would repeat a step. Entries expire, because another writer may have
+// undone a write before the cache saw it.
 
 import type { Api, KubeObject, WatchedKind } from '../model/ports.ts'
 
 /**
- * After this a note counts no more, milliseconds: by then a watch is known to be silent, or somebody else was
- * quicker.
+ * A write is no longer tracked after this time. By then the watch has stalled or another writer has undone
+ * it.
  */
-const FORGET_MS = 30_000
+const EXPIRY_MS = 30_000
 
-export type Written = {
-  /** An object as the API server gave it back. */
+export type WriteTracker = {
+  /** Records a write, given the object that the API server returned. */
   wrote(object: KubeObject, nowMs: number): void
   deleted(kind: WatchedKind, namespace: string, name: string, uid: string, nowMs: number): void
-  /** `Kind name` of what its cache has not seen yet; null: they have seen all. */
+  /** Returns `Kind name` of a write that the cache has not seen yet, or null if the caches are up to date. */
   behind(api: Pick<Api, 'cached'>, nowMs: number): string | null
 }
 
-type Note = {
+type PendingWrite = {
   readonly kind: WatchedKind
   readonly namespace: string
   readonly name: string
-  /** What the cache must have reached; null: that object must be gone, or on its way. */
+  /** Resource version that the cache must reach. Null means that the object must be gone or terminating. */
   readonly version: bigint | null
   readonly uid: string
   readonly atMs: number
 }
 
-export const newWritten = (): Written => {
-  const notes = new Map<string, Note>()
-  const put = (note: Note): void => void notes.set(`${note.kind}/${note.namespace}/${note.name}`, note)
+export const newWriteTracker = (): WriteTracker => {
+  const notes = new Map<string, PendingWrite>()
+  const put = (note: PendingWrite): void =>
+    void notes.set(`${note.kind}/${note.namespace}/${note.name}`, note)
   return {
     wrote(object, nowMs) {
       const { name, namespace = '', resourceVersion, uid = '' } = object.metadata
@@ -43,7 +44,10 @@ export const newWritten = (): Written => {
     },
     behind(api, nowMs) {
       for (const [key, note] of notes) {
-        if (nowMs - note.atMs > FORGET_MS || seen(note, api.cached(note.kind, note.namespace, note.name)))
+        if (
+          nowMs - note.atMs > EXPIRY_MS ||
+          isObserved(note, api.cached(note.kind, note.namespace, note.name))
+        )
           notes.delete(key)
         else return `${note.kind} ${note.name}`
       }
@@ -52,7 +56,7 @@ export const newWritten = (): Written => {
   }
 }
 
-const seen = (note: Note, cached: KubeObject | null): boolean => {
+const isObserved = (note: PendingWrite, cached: KubeObject | null): boolean => {
   if (note.version === null)
     return (
       cached === null || cached.metadata.uid !== note.uid || cached.metadata.deletionTimestamp !== undefined
@@ -62,6 +66,9 @@ const seen = (note: Note, cached: KubeObject | null): boolean => {
   return version === null || version >= note.version
 }
 
-/** Resource versions can be compared as numbers (Kubernetes 1.35 says so; etcd's revisions always could). */
+/**
+ * Parses a resource version as a number. Kubernetes guarantees that they are comparable as of 1.35, and etcd
+ * revisions always were.
+ */
 const versionOf = (text: string | undefined): bigint | null =>
   text !== undefined && /^\d+$/.test(text) ? BigInt(text) : null

@@ -1,42 +1,41 @@
-// What the operator sees of one cluster in one pass, as plain data: caches, and what each replica says of
-// itself, with its age. observe.ts gathers it (or the simulator), plan/ decides from it alone. Refuses:
-// opinions. Who counts as lost or caught up is decided in plan/.
+// The observed state of one cluster in one reconcile, as plain data: cached Kubernetes objects and each
+// replica's status report with its age. observe.ts or the simulator collects it, and it is the planner's only
+// input about the cluster. Judgments such as "lost" or "caught up" are made in plan/.
 
 import type { TlsMode, TrackerCluster } from './types.ts'
 
 export type Observed = {
   readonly resource: TrackerCluster
-  /** Which cache is older than what the operator itself has last written; null: none. The plan waits then. */
+  /** Describes a cache that is out of date, or null if all are current. The planner waits while it is set. */
   readonly stale: string | null
   /**
-   * Why the last step that was tried could not be done, as the API server or a replica said it; '' : it was
-   * done.
+   * Error message of the last attempted step, from the API server or a replica. Empty if the step succeeded.
    */
   readonly failure: string
   /**
-   * Owned objects that are absent or differ from what desired/ makes of the resource and `decided`
-   * (plan/decided.ts).
+   * Owned objects that are missing or differ from those that desired/ builds from the resource and the
+   * planner's decisions (plan/decided.ts).
    */
   readonly drift: readonly Drift[]
-  /** The ConfigMap as it is; null: there is none. */
-  readonly config: ConfigSeen | null
-  readonly key: KeySeen | null
-  /** One for each certificate that the specification has a use for. */
-  readonly certificates: readonly CertificateSeen[]
-  readonly statefulSet: StatefulSetSeen | null
-  readonly pods: readonly PodSeen[]
-  readonly claims: readonly ClaimSeen[]
-  /** null: the specification asks for none. */
-  readonly multicast: MulticastSeen | null
-  readonly services: readonly ServiceSeen[]
-  /** Of single replicas. */
-  readonly ownServices: readonly OwnServiceSeen[]
-  readonly jobs: readonly JobSeen[]
-  /** One for each pod that was asked. */
-  readonly members: readonly MemberSeen[]
-  /** Ready endpoints of the UDP Service. */
+  /** The current ConfigMap, or null if it does not exist. */
+  readonly config: ObservedConfig | null
+  readonly key: ObservedKey | null
+  /** One entry for each certificate that the spec requires. */
+  readonly certificates: readonly ObservedCertificate[]
+  readonly statefulSet: ObservedStatefulSet | null
+  readonly pods: readonly ObservedPod[]
+  readonly claims: readonly ObservedClaim[]
+  /** Null if multicast is not enabled in the spec. */
+  readonly multicast: ObservedMulticast | null
+  readonly services: readonly ObservedService[]
+  /** Per-replica Services. */
+  readonly ownServices: readonly ObservedReplicaService[]
+  readonly jobs: readonly ObservedJob[]
+  /** One entry for each pod whose status was requested. */
+  readonly members: readonly ObservedMember[]
+  /** Number of ready endpoints of the UDP Service. */
   readonly endpointsReady: number
-  /** Of the operator: the tag of the image where none is named. */
+  /** The operator's version, which is the default image tag. */
   readonly version: string
 }
 
@@ -49,222 +48,234 @@ export type ObjectKind =
   | 'StatefulSet'
 export type Drift = { readonly kind: ObjectKind; readonly name: string; readonly absent: boolean }
 
-/** How an empty pod comes to a cluster. `create`: pod 0 alone may form one; `join`: nobody ever does. */
-export type BirthMode = 'create' | 'join'
+/**
+ * Bootstrap mode for pods without data. With `create`, pod 0 may form a new cluster. With `join`, pods may
+ * only join an existing one.
+ */
+export type BootstrapMode = 'create' | 'join'
 
-export type ConfigSeen = {
-  readonly birth: BirthMode
-  /** Written beside the mode, so that a lost status does not lose it. */
+export type ObservedConfig = {
+  readonly birth: BootstrapMode
+  /** Also stored in the ConfigMap so that it survives the loss of the status. */
   readonly clusterID: string | null
 }
 
-export type KeySeen = {
+export type ObservedKey = {
   readonly secretName: string
-  /** Made by the operator: only such keys are rotated. */
+  /** True if the operator generated the key. Only such keys are rotated. */
   readonly made: boolean
-  /** Names (hashes) of its lines, the one in use first; empty: no usable line. */
+  /** Names (hashes) of the keys, active key first. Empty if there is no usable key. */
   readonly names: readonly string[]
   /**
-   * Annotation skep.dev/rotation of the Secret: the value of skep.dev/rotate-key that it was last changed
-   * for; '' : never.
+   * The Secret's skep.dev/rotation annotation: the skep.dev/rotate-key value that last changed it, or '' if
+   * it was never rotated.
    */
   readonly rotation: string
   /**
-   * Annotation skep.dev/rotation-phase of the Secret. Adding: old key first, new one second. Swapping: new
-   * key first, old one second. Done: the new one alone.
+   * The Secret's skep.dev/rotation-phase annotation. Adding: old key first, new key second. Swapping: new key
+   * first, old key second. Done: only the new key.
    */
   readonly phase: 'Adding' | 'Swapping' | 'Done'
 }
 
-/** What a certificate is for: clients, or the replicas among themselves. Also the name of its volume. */
+/** Whether a certificate secures client or replica-to-replica connections. Also used as its volume name. */
 export type CertificatePurpose = 'tls' | 'replica-tls'
 
-export type CertificateSeen = {
+export type ObservedCertificate = {
   readonly purpose: CertificatePurpose
   readonly secretName: string
-  /** The operator makes it. */
+  /** True if the operator generates the certificate. */
   readonly made: boolean
-  /** What the Secret lacks; '' : nothing. */
+  /** Describes what is missing from the Secret, or '' if it is complete. */
   readonly fault: string
 }
 
-export type StatefulSetSeen = {
+export type ObservedStatefulSet = {
   readonly uid: string
-  /** spec.replicas. */
+  /** The StatefulSet's spec.replicas. */
   readonly replicas: number
-  /** Annotation skep.dev/size: as many as there are when the cluster does not sleep. */
+  /** The skep.dev/size annotation: the replica count when the cluster is not hibernated. */
   readonly size: number
-  /** The template has the multicast sidecar. */
+  /** True if the pod template has the multicast sidecar. */
   readonly multicast: boolean
-  /** Of the template. */
+  /** TLS mode in the pod template. */
   readonly tls: TlsMode
   readonly replicaTls: TlsMode
-  /** Secret of its volume with the certificate of the replicas; '' : it has none. */
+  /** Name of the replica TLS Secret that the template mounts, or '' if there is none. */
   readonly replicaSecret: string
-  /** Of the template that new pods get; '' while its controller has not looked at the newest one. */
+  /**
+   * Revision of the template for new pods. Empty until the StatefulSet controller has observed the latest
+   * generation.
+   */
   readonly revision: string
   readonly deleting: boolean
 }
 
-export type PodSeen = {
+export type ObservedPod = {
   readonly name: string
   readonly ordinal: number
   readonly uid: string
   readonly revision: string
   readonly phase: 'Pending' | 'Running' | 'Succeeded' | 'Failed' | 'Unknown'
   readonly ready: boolean
-  /** Milliseconds since the epoch when `ready` last changed; null: not known. */
+  /** When `ready` last changed, in milliseconds since the epoch, or null if unknown. */
   readonly readySinceMs: number | null
   readonly deleting: boolean
   /** Milliseconds since the epoch. */
   readonly createdMs: number
-  /** '' until it is scheduled. */
+  /** Node name, or '' until the pod is scheduled. */
   readonly node: string
   readonly hostIP?: string
   /**
-   * Why its container does not run, as Kubernetes says it: CrashLoopBackOff, ImagePullBackOff, Unschedulable;
-   * '' : it does.
+   * Kubernetes' reason why the container is not running, such as CrashLoopBackOff, ImagePullBackOff or
+   * Unschedulable. Empty if it is running.
    */
   readonly waiting: string
   readonly waitingMessage?: string
-  /** Of the container's last end; null: it never ended. */
+  /** Exit code of the container's last termination, or null if it never terminated. */
   readonly exitCode: number | null
 }
 
-export type ClaimSeen = {
+export type ObservedClaim = {
   readonly name: string
   readonly ordinal: number
   readonly uid: string
   readonly phase: 'Pending' | 'Bound' | 'Lost'
   readonly deleting: boolean
-  /** As asked for, bytes; 0: not known. */
+  /** Requested size in bytes, or 0 if unknown. */
   readonly bytes: number
 }
 
-export type ServiceSeen = {
+export type ObservedService = {
   readonly name: string
   readonly protocol: 'udp' | 'http'
   readonly type: string
   readonly externalTrafficPolicy: string
   readonly nodePort: number | null
-  /** Of the load balancer. */
+  /** Load balancer ingress addresses. */
   readonly addresses: readonly string[]
 }
 
-/** A Service of one replica. */
-export type OwnServiceSeen = {
+/** A per-replica Service. */
+export type ObservedReplicaService = {
   readonly name: string
   readonly uid: string
   readonly ordinal: number
-  /** Ordinal of the replica that it leads to; null: somebody has made it lead elsewhere. */
+  /** Ordinal of the pod that it selects, or null if its selector was changed to something else. */
   readonly target: number | null
 }
 
-/** What is around a cluster that is to be found by multicast. */
-export type MulticastSeen = {
+/** Observed state that determines whether multicast discovery can work. */
+export type ObservedMulticast = {
   /**
-   * Nodes that could take a replica, each one: by cordon, taints, selector, and the ports that replicas of
-   * others hold there. null: nodes may not be read, are too many to be too few, or nothing hangs on it.
+   * Number of nodes that can run a replica, given cordons, taints, the node selector and the host ports used
+   * by other clusters. Null if nodes cannot be read, there are too many to list, or the count is not needed.
    */
   readonly nodes: number | null
-  /** Clusters whose replicas hold the ports of further nodes, `namespace/name`. */
+  /** Other clusters, as `namespace/name`, whose replicas occupy the ports on otherwise eligible nodes. */
   readonly holders: readonly string[]
-  /** An older cluster with the same group, `namespace/name`; '' : none that is seen. */
+  /** An older cluster that uses the same multicast group, as `namespace/name`, or '' if none is visible. */
   readonly rival: string
-  /** Level of Pod Security that the namespace enforces; '' : none, or it may not be read. */
+  /** Pod Security level that the namespace enforces. Empty if there is none or it cannot be read. */
   readonly podSecurity: string
-  /** One for each pod that runs with a sidecar. */
-  readonly sidecars: readonly SidecarSeen[]
+  /** One entry for each running pod that has a sidecar. */
+  readonly sidecars: readonly ObservedSidecar[]
 }
 
-export type SidecarSeen = {
+export type ObservedSidecar = {
   readonly ordinal: number
-  /** Why it does not listen, in its own words; '' : it does. */
+  /** The sidecar's own explanation of why it is not listening, or '' if it is listening. */
   readonly fault: string
 }
 
 export type JobPurpose = 'restore' | 'recover' | 'purge'
-export type JobSeen = {
+export type ObservedJob = {
   readonly name: string
   readonly purpose: JobPurpose
   readonly ordinal: number
   readonly state: 'running' | 'succeeded' | 'failed'
-  /** Last line of a failed one, or its reason. */
+  /** For a failed Job, its last output line or the failure reason. */
   readonly message: string
 }
 
-/** What a pod's replica said when it was last asked. */
-export type MemberSeen = {
+/** The latest status report from a pod's replica. */
+export type ObservedMember = {
   readonly pod: string
   readonly ordinal: number
-  /** Of the pod that was asked: an answer of its predecessor says nothing of this one. */
+  /** UID of the queried pod. A report from an earlier pod with the same name does not apply. */
   readonly podUid: string
-  /** How old `report` is, milliseconds; Infinity: never heard. */
+  /** Age of `report` in milliseconds, or Infinity if the replica never responded. */
   readonly ageMs: number
   readonly report: MemberReport | null
-  /** Why the last question was not answered; '' : it was. */
+  /** Why the last status request failed, or '' if it succeeded. */
   readonly error: string
 }
 
-/** StatusResponse of the control API, as far as the plan looks at it. IDs are decimal. */
+/** The parts of the control API's StatusResponse that the planner uses. IDs are decimal strings. */
 export type MemberReport = {
   readonly name: string
   readonly version: string
   readonly ready: boolean
   readonly notReady: string
-  /** '' once it is a member. Until then all below is empty. */
+  /**
+   * What bootstrap is waiting for, or '' once the replica is a member. Until then the Raft and table fields
+   * are empty.
+   */
   readonly birthAwaits: string
   readonly draining: boolean
-  /** Names of the keys that are valid there, the one in use first. */
+  /** Names of the network keys that the replica accepts, active key first. */
   readonly networkKeys: readonly string[]
   readonly clusterID: string
   readonly memberID: string
   readonly leads: boolean
-  /** '0': none known. */
+  /** '0' if no leader is known. */
   readonly leaderID: string
   readonly term: number
   readonly commitIndex: number
   readonly lastIndex: number
-  /** A change of members is under way, or joint. */
+  /** True during a membership change or joint consensus. */
   readonly changing: boolean
-  /** What the replicas wait for by themselves, such as a successor that catches up; '' : nothing. */
+  /**
+   * What the replicas' own membership controller is waiting for, such as a replacement catching up. Empty if
+   * nothing is pending.
+   */
   readonly awaits: string
-  /** Why it is no member any more; '' : it is one. */
+  /** Why the replica was removed from the cluster, or '' if it is a member. */
   readonly removed: string
   readonly members: readonly RaftMember[]
   readonly announcesPerSecond: number
-  /** Since its start. */
+  /** Number of announces since the replica started. */
   readonly announces: number
   readonly announcesPrivate: number
   readonly torrents: number
   readonly peers: number
-  /** Of the table's room in use, 0 to 1. */
+  /** Fraction of the swarm table's capacity in use, from 0 to 1. */
   readonly tableShare: number
   readonly diskFull: boolean
-  /** Why AF_XDP is not in force; '' : it is; null: it says nothing of it. */
+  /** Why AF_XDP is inactive. Empty if it is active, and null if the replica does not report on it. */
   readonly xdpFault: string | null
   readonly certificates: readonly CertificateReport[]
 }
 
-/** A certificate as a replica uses it. */
+/** State of a certificate that a replica has loaded. */
 export type CertificateReport = {
   readonly purpose: CertificatePurpose
   /** Milliseconds since the epoch. */
   readonly expiresMs: number
-  /** Why the files, as they are now, are not used; '' : they are. */
+  /** Why the current certificate files could not be loaded, or '' if they are in use. */
   readonly fault: string
 }
 
-/** A member as a replica sees it; `lag` and `heardMsAgo` are only known to the leader. */
+/** A Raft member as seen by one replica. Only the leader knows `lag` and `heardMsAgo`. */
 export type RaftMember = {
   readonly id: string
   readonly name: string
   readonly voter: boolean
-  /** Entries that it lacks; null: not known. */
+  /** Number of log entries that the member is behind, or null if unknown. */
   readonly lag: number | null
-  /** null: never since the leader took over. The leader itself: 0. */
+  /** Time since the last contact. Null if there was none under this leader, and 0 for the leader itself. */
   readonly heardMsAgo: number | null
-  /** ID of the lost voter whose place it takes; '0': nobody's. */
+  /** ID of the lost voter that this member replaces, or '0' if it replaces none. */
   readonly replaces: string
   readonly diskFails: boolean
   readonly draining: boolean

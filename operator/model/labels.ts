@@ -1,61 +1,67 @@
-// Labels and annotations of all that belongs to a cluster, and whose it is. Selectors are made of identity
-// alone: what a template wishes may change under running pods, and a selector that follows it loses them.
-// Refuses: versions and chart names in selectors.
+// Labels, annotations and owner references of a cluster's objects. Selectors use only the immutable identity
+// labels. Other labels, such as versions, can change while pods are running, and a selector that included
+// them would stop matching those pods.
 
 import type { KubeObject } from './ports.ts'
 import { GROUP, type TrackerCluster, VERSION } from './types.ts'
 
-/** Annotations on a TrackerCluster by which people ask for what is not a state to be kept. */
+/** Annotations that users set on a TrackerCluster to request one-time actions. */
 export const ANNOTATIONS = {
   /**
-   * `<clusterID> I accept losing what only the lost replicas had`: a cluster without a majority goes on from
-   * a survivor.
+   * Recovers a cluster that lost its quorum from one surviving replica. The value must be `<clusterID> I
+   * accept losing what only the lost replicas had`.
    */
   recover: 'skep.dev/recover',
-  /** Any new value: the network key made by the operator is replaced, with both keys valid on the way. */
+  /** Any new value rotates the operator-generated network key. Both keys are valid during the rotation. */
   rotateKey: 'skep.dev/rotate-key',
-  /** Any new value: all pods are restarted, one by one, leader last. */
+  /** Any new value triggers a rolling restart, with the leader last. */
   restart: 'skep.dev/restart',
-  /** The image tag for which the check of version skew is passed over. */
+  /** Skips the version skew check for the given image tag. */
   allowSkew: 'skep.dev/allow-skew',
 } as const
 
-/** What the annotation `skep.dev/recover` must say behind the cluster ID and a space. */
-export const RECOVER_WORDS = 'I accept losing what only the lost replicas had'
+/** Confirmation text that must follow the cluster ID and a space in the `skep.dev/recover` annotation. */
+export const RECOVER_CONFIRMATION = 'I accept losing what only the lost replicas had'
 export const FINALIZER = 'skep.dev/cluster'
 
-/** Name of the cluster; all that the operator caches beside its own resources has it. */
+/**
+ * Holds the cluster's name. Apart from its custom resources, the operator caches only objects with this
+ * label.
+ */
 export const CLUSTER_LABEL = 'skep.dev/cluster'
-/** Which part of a cluster an object is: replica, udp, http, own-udp, own-http, peers, job, backup. */
+/** The component that an object belongs to. See `Part` for the values. */
 export const PART_LABEL = 'skep.dev/part'
-/** TrackerBackup that an object belongs to. */
+/** Name of the TrackerBackup that an object belongs to. */
 export const BACKUP_LABEL = 'skep.dev/backup'
-/** What a Job is for. */
+/** A Job's purpose: restore, recover or purge. */
 export const PURPOSE_LABEL = 'skep.dev/purpose'
-/** Of the HTTP Service: https, where it speaks nothing else. */
+/** Set to https on an HTTP Service that requires TLS. */
 export const SCHEME_LABEL = 'skep.dev/scheme'
 export const ORDINAL_LABEL = 'skep.dev/ordinal'
-/** Written by the StatefulSet's controller: the pod's own name. */
+/** The pod's name, set by the StatefulSet controller. */
 export const POD_LABEL = 'statefulset.kubernetes.io/pod-name'
-/** Hash of what the operator last wanted of an object; a field that it gave up shows in nothing else. */
+/**
+ * Hash of the last applied desired object. It is the only way to detect a field that is no longer desired.
+ */
 export const HASH_ANNOTATION = 'skep.dev/desired'
-/** Replicas of a cluster that does not sleep. */
+/** Replica count when the cluster is not hibernated. */
 export const SIZE_ANNOTATION = 'skep.dev/size'
-/** Hash of the options that a replica reads at its start. */
+/** Hash of the options that a replica reads at startup. */
 export const CONFIG_ANNOTATION = 'skep.dev/config'
 /**
- * Of the Secret: the value of skep.dev/rotate-key that its lines were last changed for, and how far that is.
+ * On the network key Secret: the skep.dev/rotate-key value that last changed it, and the phase of that
+ * rotation.
  */
 export const ROTATION_ANNOTATION = 'skep.dev/rotation'
 export const PHASE_ANNOTATION = 'skep.dev/rotation-phase'
 
-/** Of a certificate's Secret that the operator made: a hash of its names, and when it is to be renewed. */
+/** On a generated certificate Secret: a hash of the certificate's names, and its renewal time. */
 export const NAMES_ANNOTATION = 'skep.dev/certificate-names'
 export const RENEW_ANNOTATION = 'skep.dev/renew-after'
 
 export type Part = 'replica' | 'peers' | 'udp' | 'http' | 'own-udp' | 'own-http' | 'job' | 'backup'
 
-/** What never changes as long as the cluster is there. */
+/** Returns the labels that never change during a cluster's lifetime, for use in selectors. */
 export const identity = (cluster: string, part: Part): Record<string, string> => ({
   [CLUSTER_LABEL]: cluster,
   [PART_LABEL]: part,
@@ -70,8 +76,8 @@ export const labels = (cluster: string, part: Part): Record<string, string> => (
 })
 
 /**
- * With its owner, an object goes. Without blockOwnerDeletion, which would ask for the right to change
- * finalizers of the owner.
+ * Returns the owner reference by which an object is garbage collected with its owner. blockOwnerDeletion is
+ * omitted because it requires permission to update the owner's finalizers.
  */
 export const ownedBy = (owner: {
   readonly kind: string
@@ -86,7 +92,7 @@ export const ownedBy = (owner: {
   },
 ]
 
-/** Metadata of an owned object. */
+/** Returns the metadata for an object owned by the cluster. */
 export const owned = (
   { kind, metadata }: Pick<TrackerCluster, 'kind' | 'metadata'>,
   name: string,
@@ -100,7 +106,7 @@ export const owned = (
   ownerReferences: ownedBy({ kind, metadata }),
 })
 
-/** Selects the pods of the replicas, of any template. */
+/** Returns the label selector for all replica pods, regardless of template revision. */
 export const replicaSelector = (cluster: string): string =>
   Object.entries(identity(cluster, 'replica'))
     .map(([key, value]) => `${key}=${value}`)

@@ -1,6 +1,6 @@
-// What a pass needs of the world: the API server and the replicas' control API. kube/kube.ts and members.ts
-// implement it with sockets, the simulator in memory; observe.ts, act.ts and reconcile.ts see nothing else.
-// Refuses: clocks and retries. A pass that fails is an error, and the queue backs off.
+// Interfaces through which a reconcile reaches the Kubernetes API server and the replicas' control API.
+// kube/api.ts and members.ts implement them over the network, and the simulator implements them in memory.
+// Implementations do not retry: a failed reconcile is requeued with backoff.
 
 import type { MemberReport } from './facts.ts'
 
@@ -27,7 +27,7 @@ export type KubeObject = {
   readonly type?: string
 }
 
-/** Kinds that are watched; `list` answers from the cache. */
+/** Kinds that `list` and `cached` serve from a cache. */
 export type WatchedKind =
   | 'TrackerCluster'
   | 'TorrentPolicy'
@@ -44,26 +44,27 @@ export type WatchedKind =
   | 'Job'
   | 'CronJob'
 
-/** Kinds of the whole Kubernetes cluster; nobody who runs in one namespace may list them. */
-export type WideKind = 'Node' | 'Namespace'
+/** Cluster-scoped kinds. A namespace-scoped operator has no permission to list them. */
+export type ClusterScopedKind = 'Node' | 'Namespace'
 
 export type EventNote = {
-  /** What it is about. */
+  /** The object that the event refers to. */
   readonly about: KubeObject
   readonly type: 'Normal' | 'Warning'
   readonly reason: string
   readonly message: string
 }
 
-/** Codes of ApiError that are told apart. */
+/** `ApiError` codes that callers handle specially. */
 export const FORBIDDEN = 403
 export const CONFLICT = 409
 export const NOT_FOUND = 404
-/** An eviction that a disruption budget refuses. */
-export const TOO_MANY = 429
+/** Returned when a disruption budget blocks an eviction. */
+export const TOO_MANY_REQUESTS = 429
 
 /**
- * The API server said no, or nothing: `code` is the HTTP status, 0 without an answer (it may have happened).
+ * A failed API request. `code` is the HTTP status, or 0 if there was no response, in which case the request
+ * may have taken effect.
  */
 export class ApiError extends Error {
   override readonly name = 'ApiError'
@@ -76,86 +77,89 @@ export class ApiError extends Error {
 
 export interface Api {
   /**
-   * From the cache, which may be old; all labels have to be there. `namespace` null: of all that are seen.
+   * Returns the cached objects that have all the given labels. The cache may be stale. A null `namespace`
+   * means all watched namespaces.
    */
   list(
     kind: WatchedKind,
     namespace: string | null,
     labels?: Readonly<Record<string, string>>,
   ): readonly KubeObject[]
-  /** From the cache. */
+  /** Returns an object from the cache, or null if it is not there. */
   cached(kind: WatchedKind, namespace: string, name: string): KubeObject | null
   /**
-   * Of a watch that has not been heard of for longer than the cache's own limit: what it shows cannot be
-   * believed.
+   * Returns a kind whose watch has been out of contact for too long to trust its cache, or null if there is
+   * none.
    */
   silent(): WatchedKind | null
   /**
-   * From the server, what is no object of a namespace: the one of this name, or all. null: it may not be
-   * read, or there are more than a page holds.
+   * Reads one cluster-scoped object, or all of a kind, from the API server. Returns null if access is
+   * forbidden or the list exceeds one page.
    */
-  look(kind: WideKind, name?: string): Promise<readonly KubeObject[] | null>
-  /** From the server. */
+  look(kind: ClusterScopedKind, name?: string): Promise<readonly KubeObject[] | null>
+  /** Reads an object from the API server, bypassing the cache. Returns null if it does not exist. */
   get(kind: WatchedKind, namespace: string, name: string): Promise<KubeObject | null>
   /**
-   * Server-side apply under the operator's field owner, by force. Where a uid is given, only that object
-   * (409).
+   * Forced server-side apply with the operator's field manager. If the object has a UID, a mismatch fails
+   * with 409.
    */
   apply(object: KubeObject): Promise<KubeObject>
-  /** Merge patch of metadata only; `resourceVersion` in it is a precondition. */
+  /** Merge-patches the metadata. A `resourceVersion` in the patch acts as a precondition. */
   patchMetadata(
     kind: WatchedKind,
     namespace: string,
     name: string,
     metadata: Readonly<Record<string, unknown>>,
   ): Promise<KubeObject>
-  /** Replaces the whole status; 409 if the object has another resourceVersion by now. */
+  /** Replaces the whole status. Fails with 409 if the object's resourceVersion has changed. */
   putStatus(object: KubeObject, status: object): Promise<KubeObject>
-  /** Gone already is fine. With `uid` only that one (409). `force`: no grace. */
+  /**
+   * Deletes an object and ignores 404. A `uid` mismatch fails with 409. `force` sets a grace period of zero.
+   */
   delete(
     kind: WatchedKind,
     namespace: string,
     name: string,
     options: { readonly uid?: string; readonly force?: boolean },
   ): Promise<void>
-  /** Refused with 429 by a disruption budget. */
+  /** Evicts a pod. Fails with 429 if a disruption budget forbids it. */
   evict(namespace: string, pod: string, uid: string): Promise<void>
-  /** Never fails a pass. */
+  /** Records an Event. Never rejects. */
   event(note: EventNote): Promise<void>
 }
 
-/** A replica's answer to a request about members. */
-export type MemberAnswer =
-  /** Done, or it was so already. */
+/** Outcome of a membership request to a replica. `sentence` is the replica's message. */
+export type MemberResponse =
+  /** The change was made or was already in effect. */
   | { readonly kind: 'done'; readonly sentence: string }
-  /** Nothing has happened; asking again later may be fine. */
+  /** Nothing changed, and a retry may succeed. */
   | { readonly kind: 'later'; readonly sentence: string }
-  /** Nothing has happened, and the sentence says what is in the way. */
+  /** Nothing changed, and the message explains why the request was rejected. */
   | { readonly kind: 'refused'; readonly sentence: string }
-  /** It may have happened. */
+  /** The change may or may not have been made. */
   | { readonly kind: 'unknown'; readonly sentence: string }
 
-/** Where a replica's control API is, and all keys that may be right for it, the one in use first. */
+/** Address of a replica's control API. */
 export type MemberAddress = {
   readonly pod: string
   readonly podUid: string
   readonly ip: string
   readonly namespace: string
-  /** The cluster's name; keys are looked up by it. */
+  /** Cluster name, used to look up the network keys. */
   readonly cluster: string
-  /** The pod has a certificate: it is asked over TLS. */
+  /** True if the pod has a certificate and must be contacted over TLS. */
   readonly tls: boolean
 }
 
 export interface Members {
-  /** Rejects when nobody answers. */
+  /** Returns the replica's status. Rejects if it does not respond. */
   status(at: MemberAddress): Promise<MemberReport>
-  /** Why the multicast sidecar of this pod does not listen, in its own words; '' : it does. Never rejects. */
+  /** Returns why the pod's multicast sidecar is not listening, or '' if it is listening. Never rejects. */
   sidecar(at: MemberAddress): Promise<string>
-  promote(at: MemberAddress, members: readonly string[]): Promise<MemberAnswer>
-  demote(at: MemberAddress, members: readonly string[]): Promise<MemberAnswer>
-  remove(at: MemberAddress, member: string): Promise<MemberAnswer>
-  transfer(at: MemberAddress, to: string): Promise<MemberAnswer>
-  /** Not ready any more, but answering; `undo` ends that. */
-  drain(at: MemberAddress, undo: boolean): Promise<MemberAnswer>
+  promote(at: MemberAddress, members: readonly string[]): Promise<MemberResponse>
+  demote(at: MemberAddress, members: readonly string[]): Promise<MemberResponse>
+  remove(at: MemberAddress, member: string): Promise<MemberResponse>
+  transfer(at: MemberAddress, to: string): Promise<MemberResponse>
+  /** Makes the replica fail readiness while it keeps serving. `undo` reverses this. */
+  drain(at: MemberAddress, undo: boolean): Promise<MemberResponse>
 }

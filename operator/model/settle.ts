@@ -1,8 +1,7 @@
-// A specification with every default filled in. The custom resource definition fills in the same ones; this
-// is for older objects, for tests, and the one place where desired/ and plan/ read a field. Refuses: to judge
-// (validate.ts).
+// Applies defaults to a TrackerCluster spec. The CRD applies the same defaults; this covers older objects and
+// tests, and gives desired/ and plan/ a fully populated spec. Validation is in validate.ts.
 
-import type { Decided } from './steps.ts'
+import type { Decisions } from './steps.ts'
 import type {
   Autoscaling,
   Image,
@@ -18,14 +17,14 @@ import type {
   TrackerClusterSpec,
 } from './types.ts'
 
-type Whole<T, Optional extends keyof T = never> = Required<Omit<T, Optional>> & Pick<T, Optional>
+type RequiredExcept<T, Optional extends keyof T = never> = Required<Omit<T, Optional>> & Pick<T, Optional>
 
-export type SettledService = Whole<
+export type ResolvedService = RequiredExcept<
   ServiceSpec & { port?: number },
   'nodePort' | 'loadBalancerClass' | 'loadBalancerSourceRanges'
 >
 
-export type Settled = Required<
+export type ResolvedSpec = Required<
   Pick<
     TrackerClusterSpec,
     | 'replicas'
@@ -46,42 +45,44 @@ export type Settled = Required<
   >
 > &
   Pick<TrackerClusterSpec, 'tolerateFailures' | 'restoreFrom' | 'resources' | 'tickets' | 'denyNetworks'> & {
-    readonly image: Whole<Image>
-    readonly storage: Whole<Storage, 'className'>
+    readonly image: RequiredExcept<Image>
+    readonly storage: RequiredExcept<Storage, 'className'>
     readonly services: {
-      readonly udp: SettledService
-      readonly http: SettledService & { readonly trustedProxies: readonly string[] }
-      readonly perReplica: Whole<PerReplica>
+      readonly udp: ResolvedService
+      readonly http: ResolvedService & { readonly trustedProxies: readonly string[] }
+      readonly perReplica: RequiredExcept<PerReplica>
     }
-    readonly multicast: Whole<Multicast, 'interface' | 'resources'>
-    /** Absent secretName: made by the operator. */
+    readonly multicast: RequiredExcept<Multicast, 'interface' | 'resources'>
+    /** If `secretName` is unset, the operator generates the key. */
     readonly networkKey: { readonly secretName?: string; readonly key: string }
-    /** Absent secretName: made by the operator. */
-    readonly tls: Whole<Tls, 'secretName'>
-    readonly replicaTls: Whole<ReplicaTls, 'secretName'>
-    readonly autoscaling: Whole<Autoscaling> | null
-    readonly topologySpread: Whole<TopologySpread>
-    readonly pod: Whole<
+    /** If `secretName` is unset, the operator generates the certificate. */
+    readonly tls: RequiredExcept<Tls, 'secretName'>
+    readonly replicaTls: RequiredExcept<ReplicaTls, 'secretName'>
+    readonly autoscaling: RequiredExcept<Autoscaling> | null
+    readonly topologySpread: RequiredExcept<TopologySpread>
+    readonly pod: RequiredExcept<
       PodOverrides,
       'affinity' | 'priorityClassName' | 'runtimeClassName' | 'serviceAccountName'
     >
     readonly rollout: { readonly surge: boolean; readonly settleSeconds: number }
   }
 
-/** Where sidecars listen unless told otherwise; also what `skep discover` asks. */
+/** Default multicast group of the sidecars and of `skep discover`. */
 const MULTICAST_GROUP = '239.192.69.69:5556'
 
-/** Entry of the Secret that holds the network key. */
+/** Default entry of the Secret that holds the network key. */
 export const KEY_ENTRY = 'network.key'
 
-/** Replicas without an image of their own take the operator's, which was pulled already. */
+/** Defaults the image repository to the operator's own, which is known to be pullable. */
 export const withRepository = <R extends Pick<TrackerCluster, 'spec'>>(resource: R, repository: string): R =>
   repository === '' || (resource.spec.image?.repository ?? '') !== ''
     ? resource
     : { ...resource, spec: { ...resource.spec, image: { ...resource.spec.image, repository } } }
 
-/** `version`: the operator's own, the tag of an image without one. */
-export const settle = (spec: TrackerClusterSpec, version: string): Settled => ({
+/**
+ * Returns the spec with all defaults applied. `version` is the operator's version and the default image tag.
+ */
+export const withDefaults = (spec: TrackerClusterSpec, version: string): ResolvedSpec => ({
   replicas: spec.replicas ?? 3,
   maxVoters: spec.maxVoters ?? 5,
   hostNetwork: spec.hostNetwork ?? false,
@@ -116,8 +117,8 @@ export const settle = (spec: TrackerClusterSpec, version: string): Settled => ({
   services: services(spec.services),
   multicast: { enabled: false, group: MULTICAST_GROUP, ...spec.multicast },
   networkKey: { key: KEY_ENTRY, ...spec.networkKey },
-  tls: { mode: usualMode(spec.tls), dnsNames: [], hsts: false, ...spec.tls },
-  replicaTls: { mode: usualMode(spec.replicaTls), ...spec.replicaTls },
+  tls: { mode: defaultTlsMode(spec.tls), dnsNames: [], hsts: false, ...spec.tls },
+  replicaTls: { mode: defaultTlsMode(spec.replicaTls), ...spec.replicaTls },
   autoscaling: autoscaling(spec.autoscaling),
   topologySpread: { nodes: 'Preferred', zones: 'Preferred', ...spec.topologySpread },
   pod: {
@@ -133,20 +134,21 @@ export const settle = (spec: TrackerClusterSpec, version: string): Settled => ({
 })
 
 /**
- * What pods are made of. Multicast needs the nodes' network and a node for each replica; where it was refused
- * (plan/multicast.ts), all else is as it was wished. So it is without a certificate (plan/certificates.ts).
+ * Returns the spec that pods are built from, with the planner's decisions on AF_XDP, TLS and multicast
+ * applied. Multicast forces host networking and one replica per node. If multicast was rejected
+ * (plan/multicast.ts) or a certificate is missing (plan/certificates.ts), the rest of the spec still applies.
  */
-export const carriedOut = (
-  wished: Settled,
-  { multicast, xdp, tls, replicaTls, replicaSecret }: Decided,
-): Settled => {
+export const effectiveSpec = (
+  requested: ResolvedSpec,
+  { multicast, xdp, tls, replicaTls, replicaSecret }: Decisions,
+): ResolvedSpec => {
   const s = {
-    ...wished,
-    xdp: xdp ? wished.xdp : {},
-    tls: { ...wished.tls, mode: tls },
+    ...requested,
+    xdp: xdp ? requested.xdp : {},
+    tls: { ...requested.tls, mode: tls },
     replicaTls: {
       mode: replicaTls,
-      // On the way back the wish for certificates is gone, and with it their name.
+      // Use the planner's Secret name: while replica TLS is being turned off, the spec no longer has it.
       ...(replicaSecret === '' ? {} : { secretName: replicaSecret }),
     },
   }
@@ -155,27 +157,27 @@ export const carriedOut = (
     : { ...s, multicast: { ...s.multicast, enabled: false } }
 }
 
-const usualMode = (of: { readonly secretName?: string } = {}): 'off' | 'optional' =>
+const defaultTlsMode = (of: { readonly secretName?: string } = {}): 'off' | 'optional' =>
   of.secretName === undefined ? 'off' : 'optional'
 
 const services = ({
   udp = {},
   http = {},
   perReplica = {},
-}: NonNullable<TrackerClusterSpec['services']> = {}): Settled['services'] => ({
+}: NonNullable<TrackerClusterSpec['services']> = {}): ResolvedSpec['services'] => ({
   udp: { ...service(udp), port: udp.port ?? 6969 },
   http: { ...service(http), port: http.port ?? 8168, trustedProxies: http.trustedProxies ?? [] },
   perReplica: { enabled: perReplica.enabled ?? false, annotations: perReplica.annotations ?? {} },
 })
 
-const service = (s: ServiceSpec): Omit<SettledService, 'port'> => ({
+const service = (s: ServiceSpec): Omit<ResolvedService, 'port'> => ({
   ...s,
   type: s.type ?? 'LoadBalancer',
   annotations: s.annotations ?? {},
   externalTrafficPolicy: s.externalTrafficPolicy ?? 'Local',
 })
 
-const autoscaling = (a: Autoscaling | undefined): Settled['autoscaling'] =>
+const autoscaling = (a: Autoscaling | undefined): ResolvedSpec['autoscaling'] =>
   a === undefined
     ? null
     : {

@@ -1,34 +1,34 @@
-// All that the operator may ever do to a cluster, and what comes out of a pass: one step, and what is said
-// about it. Refuses: steps that are not safe to repeat. Each names what it was chosen for (uid, ID, size
-// before), and act.ts does nothing where that is not so any more.
+// The steps that the operator can take on a cluster, and the plan that a reconcile produces: one step plus
+// status and events. Every step is safe to repeat. It carries its preconditions (UID, member ID, previous
+// size), and act.ts does not execute it if they no longer hold.
 
-import type { BirthMode, JobPurpose, ObjectKind } from './facts.ts'
+import type { BootstrapMode, JobPurpose, ObjectKind } from './facts.ts'
 import type { Condition, TlsMode, TrackerClusterStatus } from './types.ts'
 
-/** What the plan has decided about owned objects; desired/ makes the objects from the resource and this. */
-export type Decided = {
-  readonly birth: BirthMode
+/** The planner's decisions about owned objects. desired/ builds the objects from these and the resource. */
+export type Decisions = {
+  readonly birth: BootstrapMode
   readonly clusterID: string | null
-  /** Replicas of the StatefulSet, as they are: apply never changes a size. */
+  /** The StatefulSet's current replica count. An `apply` step never resizes. */
   readonly replicas: number
-  /** Written to the annotation skep.dev/size. Peers are listed up to this ordinal. */
+  /** Value of the skep.dev/size annotation. Join addresses are listed for ordinals below it. */
   readonly size: number
   /**
-   * By ordinal: the replica that its own Services lead to, as they are; apply never turns them. Empty:
-   * replicas have none.
+   * For each ordinal, the replica that its per-replica Services select. Empty if per-replica Services are
+   * disabled.
    */
   readonly targets: readonly number[]
-  /** Replicas have their sidecars: it is wished for, and can work. */
+  /** True if pods get the multicast sidecar, because it is requested and can work. */
   readonly multicast: boolean
-  /** Replicas answer by AF_XDP: it is wished for, and their image has it. */
+  /** True if replicas use AF_XDP, because it is requested and the image supports it. */
   readonly xdp: boolean
-  /** As wished for, once there is a certificate. */
+  /** The requested mode, once a certificate exists. */
   readonly tls: TlsMode
-  /** One step at a time towards what is wished for. */
+  /** Moves one step at a time toward the requested mode. */
   readonly replicaTls: TlsMode
-  /** Secret with the certificate of the replicas; '' : none. */
+  /** Name of the replica TLS Secret, or '' if there is none. */
   readonly replicaSecret: string
-  /** False until the volume of pod 0 has been filled from a backup, and certificates are there. */
+  /** False until the certificates exist and any restore of pod 0's volume has finished. */
   readonly startPods: boolean
 }
 
@@ -36,39 +36,46 @@ export type Step =
   | { readonly kind: 'none' }
   | { readonly kind: 'add-finalizer' }
   | { readonly kind: 'remove-finalizer' }
-  /** Server-side apply of these owned objects, in the order ConfigMap, Secret, ..., StatefulSet last. */
+  /** Applies these owned objects with server-side apply, ConfigMap first and StatefulSet last. */
   | {
       readonly kind: 'apply'
       readonly objects: readonly { readonly kind: ObjectKind; readonly name: string }[]
-      readonly decided: Decided
+      readonly decided: Decisions
     }
-  /** Only the status of this pass is written: it holds the ID of the cluster that was born. */
+  /** Only writes the status, which records the ID of the newly bootstrapped cluster. */
   | { readonly kind: 'record-birth'; readonly clusterID: string }
-  /** Only the status of this pass is written: it holds where a recovery stands. */
+  /** Only writes the status, which records the recovery phase. */
   | { readonly kind: 'record-recovery'; readonly phase: string }
-  /** The StatefulSet gets another size; ConfigMap first when it grows, so that new pods know whom to ask. */
+  /**
+   * Resizes the StatefulSet. When growing, the ConfigMap is written first so that new pods find their join
+   * addresses.
+   */
   | {
       readonly kind: 'set-size'
       readonly from: number
       readonly to: number
-      readonly decided: Decided
+      readonly decided: Decisions
       readonly why: 'grow' | 'shrink' | 'hibernate' | 'wake' | 'delete' | 'recover' | 'surge'
     }
   | {
       readonly kind: 'delete-pod'
       readonly pod: string
       readonly uid: string
-      /** Without waiting for its node, which is gone. */
+      /** Delete without a grace period, because the pod's node is gone. */
       readonly force: boolean
       readonly why: 'rollout' | 'cannot start' | 'recover'
     }
-  /** A claim that no pod may use again: of a member that was removed, or of a cluster that is deleted. */
+  /**
+   * Deletes a claim that must not be reused, because its member was removed or the cluster is being deleted.
+   */
   | { readonly kind: 'delete-claim'; readonly claim: string; readonly uid: string }
-  /** A claim asks for more room, a quantity of bytes; whether it gets it is for its storage class to say. */
+  /**
+   * Raises a claim's requested size to the quantity `size`. The storage class must allow volume expansion.
+   */
   | { readonly kind: 'grow-claim'; readonly claim: string; readonly uid: string; readonly size: string }
   /**
-   * A lost replica gets an empty volume: claim first (its finalizer waits for the pod), then the pod, by
-   * force. What comes back is a newcomer, which the leader swaps for the lost member.
+   * Gives a lost replica an empty volume. Deletes the claim first (its finalizer waits for the pod), then
+   * force-deletes the pod. The new pod joins as a new member, which the leader swaps for the lost one.
    */
   | {
       readonly kind: 'replace-member'
@@ -77,10 +84,10 @@ export type Step =
       readonly podUid: string | null
       readonly claim: string
       readonly claimUid: string | null
-      /** Raft ID of the lost one; null: it is no member. */
+      /** Raft ID of the lost replica, or null if it is not a member. */
       readonly memberID: string | null
     }
-  /** Asked of the leader's pod, with IDs. */
+  /** Membership requests are sent to the leader's pod, `at`, and identify members by Raft ID. */
   | { readonly kind: 'promote'; readonly at: string; readonly members: readonly string[] }
   | { readonly kind: 'demote'; readonly at: string; readonly members: readonly string[] }
   | {
@@ -91,28 +98,31 @@ export type Step =
     }
   | { readonly kind: 'transfer'; readonly at: string; readonly to: string; readonly name: string }
   /**
-   * Asked of the replica itself: it leaves its Services and goes on answering; or, with `undo`, it comes
-   * back.
+   * Sent to the replica itself. It fails readiness, which removes it from the Services, but keeps serving.
+   * `undo` reverses this.
    */
   | { readonly kind: 'drain'; readonly at: string; readonly undo: boolean }
-  /** The Secret's lines: a new key is made as second, takes the first place, or stays alone. */
+  /**
+   * One phase of key rotation: `add` appends a new key, `swap` makes it the active key, and `drop` removes
+   * the old key.
+   */
   | {
       readonly kind: 'rotate-key'
       readonly phase: 'add' | 'swap' | 'drop'
       readonly secretName: string
       readonly rotation: string
-      /** Names of the lines as they are. */
+      /** Names of the keys that the Secret must currently hold. */
       readonly from: readonly string[]
     }
   /**
-   * A Job that mounts the volume of an ordinal; pods are down then. A failed one of that purpose is deleted
-   * first.
+   * Runs a Job on an ordinal's volume while the pods are stopped. A failed Job with the same purpose must be
+   * deleted first.
    */
   | { readonly kind: 'run-job'; readonly purpose: JobPurpose; readonly ordinal: number }
   | { readonly kind: 'delete-job'; readonly job: string }
-  /** Of a replica that is wished for no more. */
+  /** Deletes a per-replica Service that is no longer desired. */
   | { readonly kind: 'delete-service'; readonly service: string; readonly uid: string }
-  /** The annotation skep.dev/recover has been carried out: it must not stand for the next time. */
+  /** Removes the skep.dev/recover annotation after a recovery, so that it cannot trigger another. */
   | { readonly kind: 'clear-recover'; readonly value: string }
 
 export type StepKind = Step['kind']
@@ -125,13 +135,13 @@ export type PlanEvent = {
 
 export type Plan = {
   readonly step: Step
-  /** Of the check that chose the step (or waits): one word, and a sentence. */
+  /** CamelCase reason and message from the check that chose the step or is waiting. */
   readonly reason: string
   readonly message: string
   readonly conditions: readonly Condition[]
   readonly events: readonly PlanEvent[]
-  /** When to look again if nothing happens. */
+  /** Delay until the next reconcile if no event triggers one earlier. */
   readonly requeueAfterMs: number
-  /** The whole status after this pass, conditions included. Written only if it differs from what is there. */
+  /** The complete new status, including conditions. It is written only if it changed. */
   readonly status: TrackerClusterStatus
 }

@@ -1,19 +1,18 @@
-// The resources of skep.dev/v1alpha1 as users write them: every field with what it is for, its unit and its
-// default. The custom resource definitions are checked against this file. What the operator sees is in
-// facts.ts, what it does in steps.ts. Refuses: fields that do nothing. Defaults are filled in by settle.ts,
-// faults are found by validate.ts.
+// Types of the skep.dev/v1alpha1 custom resources. The CRDs are generated from this file, and the field
+// docstrings become the descriptions shown by `kubectl explain`. Defaults are applied in settle.ts and specs
+// are validated in validate.ts.
 
 export const GROUP = 'skep.dev'
 export const VERSION = 'v1alpha1'
 
-/** Limits of the specification; the schema says the same. */
+/** Limits on the spec, shared with the CRD schema. */
 export const LIMITS = {
-  /** Members at once, as the tracker has it. */
+  /** Maximum number of members that the tracker supports. */
   replicas: 32,
-  /** Votes only cost latency: seven voters bear the loss of three. */
+  /** More voters add commit latency. Seven tolerate three failures. */
   maxVoters: 7,
   tolerateFailures: 3,
-  /** The longest name plus "-replicas" and an ordinal has to be a DNS label. */
+  /** The cluster name, with a suffix such as "-replicas" and an ordinal, must fit in a DNS label. */
   nameLength: 50,
 } as const
 
@@ -26,7 +25,7 @@ export type ObjectMeta = {
   readonly labels?: Readonly<Record<string, string>>
   readonly annotations?: Readonly<Record<string, string>>
   readonly finalizers?: readonly string[]
-  /** RFC 3339. */
+  /** Creation time in RFC 3339 format. */
   readonly creationTimestamp?: string
   readonly deletionTimestamp?: string
 }
@@ -41,188 +40,233 @@ export type TrackerCluster = {
 
 export type TrackerClusterSpec = {
   /**
-   * Pods that answer clients, 1 to 32; any number serves. Voters are the largest odd number up to maxVoters.
-   * Default 3.
+   * Number of tracker pods, from 1 to 32. All replicas serve clients. The largest odd number of them that
+   * does not exceed maxVoters are Raft voters, and the rest are learners. Defaults to 3.
    */
   readonly replicas?: number
   /**
-   * Most replicas that vote: 1, 3, 5 or 7. More votes bear more losses and make each change slower. Default
-   * 5.
+   * Maximum number of Raft voters: 1, 3, 5 or 7. More voters tolerate more failures but increase write
+   * latency. Defaults to 5.
    */
   readonly maxVoters?: number
   /**
-   * Replicas that may be lost at once without losing service, 0 to 3; n asks for 2n+1 replicas and voters.
-   * Default: unsaid.
+   * Number of simultaneous replica failures that the cluster must tolerate, from 0 to 3. A value of n
+   * requires at least 2n+1 replicas and voters. If unset, no minimum is enforced.
    */
   readonly tolerateFailures?: number
-  /** The image of the replicas; its tag is their version. */
+  /** Container image of the replicas. The tag determines their version. */
   readonly image?: Image
-  /** The volume of each replica. */
+  /** Persistent volume of each replica. */
   readonly storage?: Storage
-  /** How clients reach the cluster; UDP and HTTP are Services of their own. */
+  /** Services through which clients reach the cluster. UDP and HTTP have separate Services. */
   readonly services?: {
     readonly udp?: UdpService
     readonly http?: HttpService
-    /** An address of its own for each replica, beside the common ones: announce URLs as tiers. */
+    /** Additional Services that give each replica its own address, for use as announce URL tiers (BEP 12). */
     readonly perReplica?: PerReplica
   }
-  /** Pods use their node's network, one a node: no address translation at all. Default false. */
+  /**
+   * Run the pods in the host's network namespace, which avoids all address translation. Each replica then
+   * needs its own node. Defaults to false.
+   */
   readonly hostNetwork?: boolean
-  /** More answers a core by AF_XDP, past the nodes' firewall, connection tracking and NetworkPolicies. */
+  /**
+   * Serve UDP announces with AF_XDP for higher throughput per core. This traffic bypasses the node's
+   * firewall, connection tracking and NetworkPolicies.
+   */
   readonly xdp?: Xdp
-  /** The cluster is found and asked by multicast on the nodes' link, without an address. */
+  /**
+   * Lets clients on the nodes' local network discover and query the cluster by multicast, without knowing its
+   * address.
+   */
   readonly multicast?: Multicast
-  /** The secret from which all traffic between replicas is encrypted. Default: made by the operator. */
+  /**
+   * Shared secret from which the keys that encrypt traffic between replicas are derived. If unset, the
+   * operator generates one.
+   */
   readonly networkKey?: { readonly secretName?: string; readonly key?: string }
-  /** Encrypted ways in for clients: https, wss, the control API. */
+  /** TLS for client connections: HTTPS, secure WebSocket and the control API. */
   readonly tls?: Tls
-  /** Certificates by which replicas know each other, instead of the network key. */
+  /** Mutual TLS between replicas, as an alternative to authentication with the network key. */
   readonly replicaTls?: ReplicaTls
   /**
-   * Whether clients need a ticket: off (none is looked at), optional (a wrong one is refused) or required;
-   * "off" in quotes, or YAML takes it for a boolean. Default: as `skep ctl settings` has it, off at first.
+   * Whether clients need a passkey: "off" (passkeys are ignored), "optional" (an invalid passkey is rejected)
+   * or "required". Quote "off", or YAML parses it as a boolean. If unset, the value set with `skep ctl
+   * settings` applies, which is initially "off".
    */
   readonly tickets?: 'off' | 'optional' | 'required'
   /**
-   * Networks whose clients get no answer, such as 192.0.2.0/24, up to 1000; [] for none. Default: as
-   * `skep ctl access networks` has it, so a list that is left out again stays in force.
+   * Client networks that the tracker does not serve, in CIDR notation such as 192.0.2.0/24. At most 1000
+   * entries; [] clears the list. If unset, the list is managed with `skep ctl access networks`, so removing
+   * this field leaves the current list active.
    */
   readonly denyNetworks?: readonly string[]
   /**
-   * When a change is answered: committed (a majority has it on disk) or relaxed (before). Default committed.
+   * When the tracker responds to a request that changes state: "committed" (after a majority of voters has
+   * written it to disk) or "relaxed" (without waiting for the commit). Defaults to "committed".
    */
   readonly consistency?: 'committed' | 'relaxed'
-  /**
-   * Time between signs of life of the leader, a duration such as 500ms or 1s, from 50ms to 1m. Default 1s.
-   */
+  /** Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms. Defaults to 1s. */
   readonly keepalive?: string
-  /** Keepalives without which a leader is taken for dead, 2 to 100. Default 2. */
+  /**
+   * Number of missed heartbeats after which the leader is considered failed, from 2 to 100. Together with
+   * keepalive, it determines the election timeout. Defaults to 2.
+   */
   readonly missed?: number
-  /** Room of the swarm table of each replica, a quantity such as 512Mi; fixed at birth. Default 512Mi. */
+  /**
+   * Memory for each replica's swarm table, as a quantity such as 512Mi. Immutable after the cluster has
+   * bootstrapped. Defaults to 512Mi.
+   */
   readonly memory?: string
-  /** Peers with private addresses: auto (shown to private askers only), on or off. Default auto. */
+  /**
+   * How to treat peers with private IP addresses: "auto" (return them only to clients that also have private
+   * addresses), "on" (treat them like any other peer) or "off" (reject them). Defaults to "auto".
+   */
   readonly allowPrivate?: 'auto' | 'on' | 'off'
-  /** Leadership goes back to the highest replica that has caught up. Default false: it stays where it is. */
+  /**
+   * Transfer leadership back to the highest-ranked replica once it has caught up. Defaults to false, which
+   * leaves leadership where it is.
+   */
   readonly preferHighest?: boolean
   /**
-   * Further options of `skep tracker` by name, without dashes; those that the operator sets itself are
-   * refused. Default none.
+   * Additional `skep tracker` options, keyed by flag name without the leading dashes. Options that the
+   * operator manages are rejected.
    */
   readonly options?: Readonly<Record<string, string>>
   /**
-   * When the resource is deleted, replicas delete their log and snapshots before their pods go. Default
-   * false.
+   * Erase each replica's Raft log and snapshots from its volume when the TrackerCluster is deleted. Defaults
+   * to false.
    */
   readonly purgeOnDelete?: boolean
   /**
-   * The operator chooses the number of replicas by load. Default: it does not, and replicas is the number.
+   * Scales the number of replicas with the announce rate. If unset, the cluster has the fixed size given by
+   * replicas.
    */
   readonly autoscaling?: Autoscaling
   /**
-   * Requests and limits of the tracker's container, as in any pod. Default: requests of 100m CPU and the
-   * memory it may take.
+   * Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory plus 256Mi
+   * of memory.
    */
   readonly resources?: Resources
-  /** Whether replicas have to, or had better, be on different nodes and zones. */
+  /** How replicas are spread across nodes and zones. */
   readonly topologySpread?: TopologySpread
-  /** What else the pods are to have. */
+  /** Additional settings for the replica pods. */
   readonly pod?: PodOverrides
-  /** The operator changes nothing but status. Default false. */
+  /** Pause reconciliation. The operator only updates the status. Defaults to false. */
   readonly paused?: boolean
-  /** All pods are stopped, all volumes stay. Default false. */
+  /** Stop all pods but keep their volumes. Defaults to false. */
   readonly hibernated?: boolean
   readonly rollout?: Rollout
   /**
-   * How long a replica may be silent before it is replaced in place with an empty volume, seconds, 30 to
-   * 86400. Default 300.
+   * Seconds that a replica may be unreachable before the operator recreates it with an empty volume, from 30
+   * to 86400. Defaults to 300.
    */
   readonly replaceAfterSeconds?: number
-  /** A backup that the new cluster begins with; looked at only before birth, and fixed from then on. */
+  /** Backup to initialize a new cluster from. Used only at bootstrap and immutable afterwards. */
   readonly restoreFrom?: RestoreFrom
 }
 
 export type Image = {
-  /** Default: the operator's own. */
+  /** Image repository. Defaults to the operator's own. */
   readonly repository?: string
-  /** Default: the operator's own version. */
+  /** Image tag. Defaults to the operator's version. */
   readonly tag?: string
-  /** Default IfNotPresent. */
+  /** Image pull policy. Defaults to IfNotPresent. */
   readonly pullPolicy?: 'Always' | 'IfNotPresent' | 'Never'
-  /** Names of secrets in the same namespace. Default none. */
+  /** Names of image pull Secrets in the same namespace. */
   readonly pullSecrets?: readonly string[]
 }
 
 export type Storage = {
-  /** Of each volume. Fixed: volumes are grown one by one in their claims. Default 2Gi. */
+  /**
+   * Size of each replica's volume. It can be increased but not decreased. The operator resizes the existing
+   * claims, which requires a StorageClass that allows volume expansion. Defaults to 2Gi.
+   */
   readonly size?: string
-  /** Fixed once set. Default: the cluster's default class. */
+  /** StorageClass of the volumes. Immutable. Defaults to the Kubernetes cluster's default StorageClass. */
   readonly className?: string
-  /** What becomes of volumes when the resource is deleted or the cluster shrinks. Default Retain. */
+  /**
+   * Whether volumes are kept (Retain) or deleted (Delete) when the TrackerCluster is deleted or scaled down.
+   * Defaults to Retain.
+   */
   readonly retention?: 'Retain' | 'Delete'
 }
 
 export type ServiceSpec = {
-  /** Default LoadBalancer. */
+  /** Service type. Defaults to LoadBalancer. */
   readonly type?: 'ClusterIP' | 'NodePort' | 'LoadBalancer'
-  /** Port of a node, 1 to 65535 as the API server allows it. Default: chosen by the API server. */
+  /**
+   * Node port of a NodePort or LoadBalancer Service. It must be in the API server's node port range. If
+   * unset, the API server allocates one.
+   */
   readonly nodePort?: number
-  /** Of the Service object; most load balancers are configured by these. Default none. */
+  /** Annotations for the Service, typically used to configure the load balancer. */
   readonly annotations?: Readonly<Record<string, string>>
-  /** Local keeps the clients' addresses, which a tracker hands out; Cluster hides them. Default Local. */
+  /**
+   * External traffic policy of the Service. Local preserves client IP addresses, which the tracker returns to
+   * other peers. Cluster hides them. Defaults to Local.
+   */
   readonly externalTrafficPolicy?: 'Local' | 'Cluster'
   readonly loadBalancerClass?: string
-  /** Networks that may come in, where the load balancer supports it. Default all. */
+  /**
+   * Client networks that the load balancer admits, in CIDR notation, if it supports this. By default all are
+   * admitted.
+   */
   readonly loadBalancerSourceRanges?: readonly string[]
 }
 export type UdpService = ServiceSpec & {
-  /** Default 6969. */
+  /** Port of the UDP Service, and of the node if hostNetwork is set. Defaults to 6969. */
   readonly port?: number
 }
 export type HttpService = ServiceSpec & {
-  /** Default 8168. */
+  /** Port of the HTTP Service, and of the node if hostNetwork is set. Defaults to 8168. */
   readonly port?: number
   /**
-   * Networks of proxies whose X-Forwarded-For is believed, such as the Ingress controller's pods. Default
-   * none.
+   * Networks of proxies whose X-Forwarded-For header is trusted, in CIDR notation, such as the Ingress
+   * controller's pod network. By default no proxy is trusted.
    */
   readonly trustedProxies?: readonly string[]
 }
 
 export type PerReplica = {
   /**
-   * A Service a replica for UDP and one for HTTP, of the same types as the common ones. While its replica
-   * does not answer, a Service leads to another one. Default false: of type LoadBalancer each has its price.
+   * Create a UDP and an HTTP Service for each replica, of the same types as the shared Services. While a
+   * replica is unavailable, its Services fail over to another replica. Defaults to false, because each
+   * LoadBalancer Service may incur a cost.
    */
   readonly enabled?: boolean
   /**
-   * Of each of these Services; $(ORDINAL) in a value is the number of the replica, for addresses and host
-   * names. Default none.
+   * Annotations for each per-replica Service. $(ORDINAL) in a value is replaced with the replica's ordinal,
+   * for example to assign addresses or host names.
    */
   readonly annotations?: Readonly<Record<string, string>>
 }
 
 export type Xdp = {
   /**
-   * Network interface of the nodes at which announces are taken, such as eth0. It needs hostNetwork, and
-   * containers begin as root for it. Default: none, and ordinary sockets answer.
+   * Node network interface on which to receive announces with AF_XDP, such as eth0. Requires hostNetwork, and
+   * the container starts as root. If unset, regular sockets are used.
    */
   readonly interface?: string
 }
 
 export type Multicast = {
-  /** A sidecar beside each replica, which takes hostNetwork and a node for each replica. Default false. */
+  /**
+   * Run a multicast sidecar next to each replica. This implies hostNetwork and one node per replica. Defaults
+   * to false.
+   */
   readonly enabled?: boolean
   /**
-   * Network interface of the nodes, such as eth1; of the same name on each. Default: that of the default
-   * route.
+   * Node network interface to listen on, such as eth1. It must have the same name on every node. Defaults to
+   * the interface of the default route.
    */
   readonly interface?: string
   /**
-   * IPv4 group and port, of one cluster on a link only; by IPv6 ff15:: and the same four bytes. Default
-   * 239.192.69.69:5556.
+   * IPv4 multicast group and port. Each cluster on a network link needs its own. The IPv6 group is ff15::
+   * followed by the same four bytes. Defaults to 239.192.69.69:5556.
    */
   readonly group?: string
-  /** Requests and limits of the sidecar's container. Default: requests of 20m CPU and 96Mi. */
+  /** Compute resources of the sidecar container. By default it requests 20m CPU and 96Mi of memory. */
   readonly resources?: Resources
 }
 
@@ -230,53 +274,59 @@ export type TlsMode = 'off' | 'optional' | 'required'
 
 export type Tls = {
   /**
-   * optional (plain connections are answered, too), required (only probes and the pod itself speak plainly)
-   * or off, in quotes. Default: optional with a secretName, else off.
+   * TLS mode: "optional" (plaintext connections are also served), "required" (plaintext is allowed only for
+   * probes and from within the pod) or "off". Quote "off", or YAML parses it as a boolean. Defaults to
+   * "optional" if secretName is set, and to "off" otherwise.
    */
   readonly mode?: TlsMode
   /**
-   * A Secret of type kubernetes.io/tls in the same namespace; what changes in it is taken up without a
-   * restart. Default: the operator makes one, <name>-tls, with an authority of its own, and renews it.
+   * Name of a kubernetes.io/tls Secret in the same namespace. Changes to it take effect without a restart. If
+   * unset, the operator creates and renews the Secret <name>-tls, using its own CA.
    */
   readonly secretName?: string
-  /** Further names and addresses in a certificate that the operator makes, up to 32. Default none. */
+  /** Additional DNS names and IP addresses for the operator-generated certificate. At most 32 entries. */
   readonly dnsNames?: readonly string[]
-  /** Browsers are told to come by https alone from then on (HSTS). Default false. */
+  /**
+   * Send the Strict-Transport-Security (HSTS) header, which tells browsers to use only HTTPS. Defaults to
+   * false.
+   */
   readonly hsts?: boolean
 }
 
 export type ReplicaTls = {
   /**
-   * optional (whoever has the network key gets in, too), required (only who has a certificate does) or off,
-   * in quotes. From off to required it goes by optional, in two roll-outs, and the same way back. Default:
-   * optional with a secretName, else off.
+   * Replica TLS mode: "optional" (replicas authenticate with a certificate or the network key), "required"
+   * (with a certificate only) or "off". Quote "off", or YAML parses it as a boolean. A change between "off"
+   * and "required" goes through "optional" and takes two rolling updates. Defaults to "optional" if
+   * secretName is set, and to "off" otherwise.
    */
   readonly mode?: TlsMode
   /**
-   * A Secret of the same namespace with ca.crt, tls.crt and tls.key, whose certificate is for
-   * *.<name>-replicas.<namespace>.svc. Default: the operator makes one, <name>-replica-tls, and renews it.
+   * Name of a Secret in the same namespace with ca.crt, tls.crt and tls.key. The certificate must be valid
+   * for *.<name>-replicas.<namespace>.svc. If unset, the operator creates and renews the Secret
+   * <name>-replica-tls.
    */
   readonly secretName?: string
 }
 
 export type Autoscaling = {
-  /** Fewest replicas. Default 3. */
+  /** Minimum number of replicas. Defaults to 3. */
   readonly min?: number
-  /** Most replicas. Default 9. */
+  /** Maximum number of replicas. Defaults to 9. */
   readonly max?: number
   /**
-   * Announces a second that one replica is to bear; above it one is added, well below it one is taken.
-   * Default 20000.
+   * Target announce rate per replica. The cluster scales up when the rate is above the target and down when
+   * it is well below. Defaults to 20000.
    */
   readonly announcesPerSecondPerReplica?: number
   /**
-   * Share of the table's room above which status warns that memory, not replicas, is short, percent. Default
-   * 85.
+   * Swarm table usage, in percent, above which the status warns that the cluster needs more memory rather
+   * than more replicas. Defaults to 85.
    */
   readonly memoryPercent?: number
-  /** How long the load has to be high before a replica is added, seconds. Default 30. */
+  /** Seconds that the load must stay high before scaling up. Defaults to 30. */
   readonly upAfterSeconds?: number
-  /** How long the load has to be low before one is taken, seconds. Default 300. */
+  /** Seconds that the load must stay low before scaling down. Defaults to 300. */
   readonly downAfterSeconds?: number
 }
 
@@ -286,9 +336,15 @@ export type Resources = {
 }
 
 export type TopologySpread = {
-  /** Required: no two replicas on one node; Preferred: if it can be; Off. Default Preferred. */
+  /**
+   * Spreading across nodes: Required (at most one replica per node), Preferred (best effort) or Off. Defaults
+   * to Preferred.
+   */
   readonly nodes?: 'Required' | 'Preferred' | 'Off'
-  /** The same for zones. Default Preferred. */
+  /**
+   * Spreading across zones: Required (replicas must be spread evenly), Preferred (best effort) or Off.
+   * Defaults to Preferred.
+   */
   readonly zones?: 'Required' | 'Preferred' | 'Off'
 }
 
@@ -296,32 +352,43 @@ export type PodOverrides = {
   readonly labels?: Readonly<Record<string, string>>
   readonly annotations?: Readonly<Record<string, string>>
   readonly nodeSelector?: Readonly<Record<string, string>>
-  /** As in a pod. */
+  /** Tolerations for the pods. */
   readonly tolerations?: readonly Readonly<Record<string, unknown>>[]
-  /** As in a pod; replaces the operator's own. */
+  /** Affinity rules for the pods. They replace the anti-affinity that the operator generates. */
   readonly affinity?: Readonly<Record<string, unknown>>
   readonly priorityClassName?: string
   readonly runtimeClassName?: string
   readonly serviceAccountName?: string
-  /** Time from a stop's beginning to the kill, seconds, at least drainSeconds + 10. Default 60. */
+  /**
+   * Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10. Defaults to
+   * 60.
+   */
   readonly terminationGracePeriodSeconds?: number
-  /** How long a stopping replica goes on answering, for balancers to notice, seconds, 0 to 600. Default 5. */
+  /**
+   * Seconds that a terminating replica keeps serving while load balancers stop routing to it, from 0 to 600.
+   * Defaults to 5.
+   */
   readonly drainSeconds?: number
 }
 
 export type Rollout = {
-  /** While pods are replaced, one more replica serves. Default false. */
+  /** Run one extra replica during a rolling update. Defaults to false. */
   readonly surge?: boolean
-  /** How long a new pod must have been ready before the next one goes, seconds, 0 to 3600. Default 5. */
+  /**
+   * Seconds that an updated pod must be ready before the next pod is replaced, from 0 to 3600. Defaults to 5.
+   */
   readonly settleSeconds?: number
 }
 
 export type RestoreFrom = {
-  /** A TrackerBackup of the same namespace; its last good file is taken, or `file`. */
+  /**
+   * Name of a TrackerBackup in the same namespace. Its latest successful backup is restored unless file is
+   * set.
+   */
   readonly backup?: string
-  /** A claim with snapshot files, instead of `backup`. */
+  /** Name of a PersistentVolumeClaim that holds backup files. Mutually exclusive with backup. */
   readonly claimName?: string
-  /** Path of the file in the volume. Default: the newest. */
+  /** Path of the backup file within the volume. Defaults to the newest file. */
   readonly file?: string
 }
 
@@ -339,11 +406,11 @@ export type ConditionType =
 export type Condition = {
   readonly type: string
   readonly status: 'True' | 'False' | 'Unknown'
-  /** One word, for programs. */
+  /** Machine-readable reason for the condition, in CamelCase. */
   readonly reason: string
-  /** A sentence, for people. */
+  /** Human-readable details about the condition. */
   readonly message: string
-  /** RFC 3339: when `status` last changed. */
+  /** Time at which the condition's status last changed, in RFC 3339 format. */
   readonly lastTransitionTime: string
   readonly observedGeneration: number
 }
@@ -351,58 +418,67 @@ export type Condition = {
 export type TrackerClusterStatus = {
   readonly observedGeneration?: number
   readonly conditions?: readonly Condition[]
-  /** 32 hexadecimal digits; written once at birth. As long as it stands no pod can create a cluster. */
+  /**
+   * Cluster ID of 32 hexadecimal digits, assigned at bootstrap. While it is set, no pod can bootstrap a new
+   * cluster.
+   */
   readonly clusterID?: string
-  /** The pod that leads; absent: none known. */
+  /** Name of the pod that is the Raft leader. Absent if no leader is known. */
   readonly leader?: string
   readonly term?: number
-  /** Pods that are there, for the scale subresource. */
+  /** Current number of pods. Used by the scale subresource. */
   readonly replicas?: number
   readonly readyReplicas?: number
   readonly voters?: number
-  /** Replicas that are aimed at now; with autoscaling the operator's own choice. */
+  /** Desired number of replicas. With autoscaling, the operator chooses it. */
   readonly wishedReplicas?: number
-  /** Label selector of the pods, for the scale subresource. */
+  /** Label selector for the pods. Used by the scale subresource. */
   readonly selector?: string
   readonly announcesPerSecond?: number
   readonly torrents?: number
   readonly peers?: number
-  /** Oldest version that runs. */
+  /** Oldest version among the running replicas. */
   readonly version?: string
   readonly members?: readonly MemberState[]
   readonly lastStep?: LastStep
   readonly autoscaling?: {
-    /** Since when the load has been high or low, RFC 3339; absent: it is neither. */
+    /**
+     * Time since which the load has been above the scale-up threshold, in RFC 3339 format. Absent if it is
+     * not.
+     */
     readonly highSince?: string
     readonly lowSince?: string
     readonly lastChange?: string
   }
   readonly networkKey?: {
-    /** Value of the annotation that was carried out last, or is being. */
+    /** Value of the skep.dev/rotate-key annotation for the current or last rotation. */
     readonly rotation?: string
     readonly phase?: 'Adding' | 'Swapping' | 'Dropping' | 'Done'
   }
   readonly recovery?: Recovery
-  /** One more replica than wished serves until a rollout is over. */
+  /** True while an extra replica is running for a rolling update. */
   readonly surge?: boolean
-  /** What is waited for, and since when: the same for long is Stalled. */
+  /**
+   * What the operator is waiting for, and since when. Waiting too long for the same reason sets the Stalled
+   * condition.
+   */
   readonly waiting?: { readonly reason: string; readonly since: string }
 }
 
 export type MemberState = {
-  /** Of pod and member alike. */
+  /** Name of the member, which is also the name of its pod. */
   readonly name: string
-  /** Raft ID, decimal: it does not fit a float in every language. */
+  /** Raft member ID. It is a decimal string because it may exceed the precision of a JSON number. */
   readonly id?: string
   readonly role: 'Leader' | 'Voter' | 'Learner' | 'Joining' | 'Removed' | 'Silent' | 'Stopped'
   readonly ready: boolean
-  /** Entries that it lacks; absent: not known. */
+  /** Number of log entries that the member is behind the leader. Absent if unknown. */
   readonly lag?: number
   readonly version?: string
   readonly node?: string
-  /** Since when neither the operator nor the leader has heard of it, RFC 3339. */
+  /** Time since which neither the operator nor the leader has heard from the member, in RFC 3339 format. */
   readonly silentSince?: string
-  /** Why it is not as it should be. */
+  /** Explanation of why the member is not healthy. */
   readonly detail?: string
 }
 
@@ -410,73 +486,82 @@ export type LastStep = {
   readonly kind: string
   readonly reason: string
   readonly message: string
-  /** Hash of the step and of what was observed when it was chosen. */
+  /** Hash of the step and of the observed state in which it was chosen. */
   readonly fingerprint: string
-  /** How often it was chosen in a row without any change that could be seen. */
+  /** Number of consecutive times that the step was chosen without any observable change. */
   readonly count: number
-  /** RFC 3339. */
+  /** Time of the step, in RFC 3339 format. */
   readonly at: string
 }
 
-/** Of a cluster that lost its majority for good. */
+/** Progress of the recovery of a cluster that has permanently lost its quorum. */
 export type Recovery = {
   readonly phase: 'Stopping' | 'Rewriting' | 'Wiping' | 'Starting' | 'Done' | 'Refused'
-  /** Value of the annotation. */
+  /** Value of the skep.dev/recover annotation that requested the recovery. */
   readonly accepted: string
   /**
-   * Ordinal of the replica that the cluster goes on from; absent: nobody has any data, an empty cluster is
-   * born.
+   * Ordinal of the replica that the cluster is recovered from. Absent if no replica has data, in which case
+   * an empty cluster is bootstrapped.
    */
   readonly survivor?: number
-  /** Pods before. */
+  /** Number of pods before the recovery. */
   readonly size: number
   readonly message: string
 }
 
-/** Lists of torrents kept in Git: allowed or denied, in force on each replica of a cluster. */
+/** A declarative allow list or deny list of torrents, applied to all replicas of a cluster. */
 export type TorrentPolicy = {
   readonly apiVersion: 'skep.dev/v1alpha1'
   readonly kind: 'TorrentPolicy'
   readonly metadata: ObjectMeta
   readonly spec: {
-    /** A TrackerCluster of the same namespace. Fixed. */
+    /** Name of a TrackerCluster in the same namespace. Immutable. */
     readonly clusterName: string
     /**
-     * Allow: only these torrents are tracked. Deny: these are refused. One policy a list and cluster. Fixed.
+     * List type: Allow (only the listed torrents are tracked) or Deny (the listed torrents are rejected). A
+     * cluster can have one policy of each type. Immutable.
      */
     readonly list: 'Allow' | 'Deny'
-    /** Hexadecimal, base32 or magnet links, up to 10000; together with infoHashesFrom. */
+    /**
+     * Info hashes in hexadecimal or base32, or magnet links. At most 10000 entries. They are combined with
+     * those from infoHashesFrom.
+     */
     readonly infoHashes?: readonly string[]
-    /** A ConfigMap of the same namespace whose values are lists, an info_hash a line. */
+    /** A ConfigMap in the same namespace whose values list info hashes, one per line. */
     readonly infoHashesFrom?: { readonly configMapName: string; readonly key?: string }
   }
   readonly status?: {
     readonly observedGeneration?: number
     readonly entries?: number
     readonly revision?: number
-    /** Such as "3 of 3". */
+    /** Number of replicas that have applied the list, such as "3 of 3". */
     readonly inForce?: string
     readonly conditions?: readonly Condition[]
   }
 }
 
-/** Snapshots of a cluster on a volume: one, or again and again. */
+/** One-time or scheduled backups of a cluster to a persistent volume. */
 export type TrackerBackup = {
   readonly apiVersion: 'skep.dev/v1alpha1'
   readonly kind: 'TrackerBackup'
   readonly metadata: ObjectMeta
   readonly spec: {
-    /** A TrackerCluster of the same namespace. Fixed. */
+    /** Name of a TrackerCluster in the same namespace. Immutable. */
     readonly clusterName: string
-    /** Cron, in UTC. Default: once, now. */
+    /** Backup schedule in cron format, in UTC. If unset, one backup is taken immediately. */
     readonly schedule?: string
     readonly suspend?: boolean
-    /** Files kept, 1 to 1000; older ones are deleted after a good one. Default 7. */
+    /**
+     * Number of backup files to keep, from 1 to 1000. Older files are deleted after a successful backup.
+     * Defaults to 7.
+     */
     readonly keep?: number
     readonly storage: {
-      /** A claim that is there. Default: one is made, named after the backup. */
+      /**
+       * Name of an existing PersistentVolumeClaim. If unset, the operator creates the claim <name>-backup.
+       */
       readonly claimName?: string
-      /** Of the claim that is made. Default 10Gi. */
+      /** Size of the claim that the operator creates. Defaults to 10Gi. */
       readonly size?: string
       readonly className?: string
     }

@@ -1,9 +1,9 @@
-// Durations and quantities as people write them in a specification.
-// Refuses: to guess; what does not parse is null, and validate.ts says so.
+// Parses and formats durations, quantities and timestamps, with a few numeric helpers. The duration and
+// quantity parsers return null for invalid input, which validate.ts reports.
 
 const DURATIONS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
 
-/** `500ms`, `1s`, `1h30m` -> milliseconds. */
+/** Parses a duration such as `500ms`, `1s` or `1h30m` into milliseconds. Returns null if it is invalid. */
 export const durationMs = (text: string): number | null => {
   if (!/^(\d+(ms|s|m|h|d))+$/.test(text)) return null
   let sum = 0
@@ -23,7 +23,7 @@ const SIZES: Readonly<Record<string, number>> = {
   Ti: 2 ** 40,
 }
 
-/** A Kubernetes quantity of bytes, such as 512Mi, 2Gi or 1.5G. */
+/** Parses a Kubernetes quantity such as 512Mi, 2Gi or 1.5G into bytes. Returns null if it is invalid. */
 export const bytesOf = (text: string): number | null => {
   const m = /^(\d+(?:\.\d+)?)(Ki|Mi|Gi|Ti|k|M|G|T)?$/.exec(text)
   return m === null ? null : Math.floor(Number(m[1]) * SIZES[m[2] ?? '']!)
@@ -31,21 +31,21 @@ export const bytesOf = (text: string): number | null => {
 
 export const mebibytes = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)}Mi`
 
-/** Milliseconds since the epoch -> RFC 3339 in whole seconds, as Kubernetes writes times. */
+/** Formats milliseconds since the epoch as RFC 3339 in whole seconds, as Kubernetes does. */
 export const rfc3339 = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`
 
-/** NaN where the text is no time. */
+/** Parses a timestamp into milliseconds since the epoch. Returns NaN if it is missing or invalid. */
 export const epochMs = (text: string | undefined): number =>
   text === undefined ? Number.NaN : Date.parse(text)
 
-/** The largest odd number up to `n`, at least 1. */
+/** Returns the largest odd number that does not exceed `n`, and at least 1. */
 export const oddUpTo = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)
 
 export const majority = (voters: number): number => Math.floor(voters / 2) + 1
 
 /**
- * 64 bits of FNV-1a in two halves, hexadecimal: tells whether two passes saw and chose the same. No secret is
- * in it.
+ * Returns a non-cryptographic 64-bit hash in hexadecimal, for change detection. It concatenates two 32-bit
+ * FNV-1a hashes, of the text and of its reverse.
  */
 export const fingerprint = (text: string): string => {
   let a = 0x811c9dc5

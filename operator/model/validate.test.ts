@@ -1,9 +1,9 @@
-// What is wrong with a specification, field by field, and that a right one is taken: testdata/validate.txt.
+// Tests spec defaults and validation. The per-field cases are in testdata/validate.txt.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
-import { settle, withRepository } from './settle.ts'
+import { withDefaults, withRepository } from './settle.ts'
 import type { TrackerCluster, TrackerClusterSpec } from './types.ts'
 import { bytesOf, durationMs } from './units.ts'
 import { validate } from './validate.ts'
@@ -17,28 +17,28 @@ const bare = (spec: TrackerClusterSpec, name = 'public'): TrackerCluster => ({
 const resource = (spec: TrackerClusterSpec, name?: string): TrackerCluster =>
   withRepository(bare(spec, name), 'registry.example/skep')
 
-test('without an image of its own a cluster takes the one of the operator, and else is told to name one', () => {
+test('the image repository defaults to that of the operator, and validation fails if there is neither', () => {
   const own = { image: { repository: 'a.example/skep', tag: '2' } }
   assert.deepEqual(resource({ replicas: 3, image: { tag: '1' } }).spec.image, {
     repository: 'registry.example/skep',
     tag: '1',
   })
   assert.deepEqual(resource(own).spec, own)
-  const [fault] = validate(bare({}))
-  assert.equal(fault?.path, 'spec.image.repository')
-  assert.match(fault.message, /docs\/kubernetes\/install\.md says how to build one/)
+  const [error] = validate(bare({}))
+  assert.equal(error?.path, 'spec.image.repository')
+  assert.match(error.message, /docs\/kubernetes\/install\.md says how to build one/)
 })
 
-test('testdata/validate.txt', async () => {
+test('validates the specs in testdata/validate.txt', async () => {
   await runCases(new URL('testdata/validate.txt', import.meta.url), (c) => {
     const spec = JSON.parse(c.input === '' ? '{}' : c.input) as TrackerClusterSpec
-    const faults = validate(resource(spec, c.options.get('name')))
-    return faults.length === 0 ? 'ok' : faults.map((f) => `${f.path}: ${f.message}`).join('\n')
+    const errors = validate(resource(spec, c.options.get('name')))
+    return errors.length === 0 ? 'ok' : errors.map((f) => `${f.path}: ${f.message}`).join('\n')
   })
 })
 
-test('what is left out has a default, and what is there stays', () => {
-  const s = settle(
+test('defaults fill in unset fields and keep set ones', () => {
+  const s = withDefaults(
     { services: { udp: { type: 'NodePort', nodePort: 30_069 } }, pod: { drainSeconds: 1 } },
     '1.2.3',
   )
@@ -52,7 +52,7 @@ test('what is left out has a default, and what is there stays', () => {
   assert.equal(s.autoscaling, null)
 })
 
-test('durations and quantities', () => {
+test('parses durations and quantities, and rejects malformed ones', () => {
   assert.equal(durationMs('1h30m'), 5_400_000)
   assert.equal(durationMs('500ms'), 500)
   for (const wrong of ['', '1', 's', '1.5s', '-1s', '1s ']) assert.equal(durationMs(wrong), null, wrong)

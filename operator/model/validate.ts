@@ -1,16 +1,18 @@
-// What is wrong with a specification: faults, each with the path of its field and a sentence that says what
-// is allowed. The schema of the resource refuses most of it earlier; this is for what a schema cannot say,
-// and for older schemas. Refuses: to mend anything.
+// Validates a TrackerCluster spec. Each error has a field path and a message that states what is allowed. The
+// CRD schema rejects most invalid specs earlier; this covers rules that the schema cannot express and
+// clusters with an older CRD.
 
 import { parseNetwork } from '@skep/wire/network.ts'
 import { CONTROL_PORT, HEALTH_PORT, PROXIED_PORT, REPLICA_PORT, SIDECAR_PORT } from './names.ts'
-import { type Settled, settle } from './settle.ts'
+import { type ResolvedSpec, withDefaults } from './settle.ts'
 import { LIMITS, type TrackerCluster } from './types.ts'
 import { bytesOf, durationMs, mebibytes } from './units.ts'
 
-export type Fault = { readonly path: string; readonly message: string }
+export type FieldError = { readonly path: string; readonly message: string }
 
-/** Options of the tracker that the operator sets, and the field to use instead; '' : none. */
+/**
+ * Tracker options that the operator manages, mapped to the spec field to use instead ('' if there is none).
+ */
 export const RESERVED_OPTIONS: Readonly<Record<string, string>> = {
   name: '',
   id: '',
@@ -55,178 +57,188 @@ export const RESERVED_OPTIONS: Readonly<Record<string, string>> = {
   config: '',
 }
 
-/** Beside the table, a replica needs about this much. */
+/** Approximate memory that a replica needs in addition to the swarm table. */
 export const PROCESS_BYTES = 256 * 2 ** 20
 const DNS_LABEL = /^[a-z]([a-z0-9-]*[a-z0-9])?$/
 const DNS_NAME = /^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/
 const CIDR = /^([0-9.]+\/\d{1,2}|[0-9a-fA-F:.]+\/\d{1,3})$/
 
-export const validate = (resource: TrackerCluster): readonly Fault[] => {
-  const s = settle(resource.spec, '0.0.0')
-  const faults: Fault[] = []
-  const say = (path: string, message: string): void => {
-    faults.push({ path, message })
+export const validate = (resource: TrackerCluster): readonly FieldError[] => {
+  const s = withDefaults(resource.spec, '0.0.0')
+  const errors: FieldError[] = []
+  const report = (path: string, message: string): void => {
+    errors.push({ path, message })
   }
-  names(resource, say)
-  sizes(s, say)
-  timesAndRoom(s, say)
-  services(s, say)
-  xdp(s, say)
-  multicast(s, say)
-  certificates(s, say)
-  options(s, say)
-  image(s, say)
-  pods(s, say)
-  restore(s, say)
-  return faults
+  names(resource, report)
+  sizes(s, report)
+  durationsAndQuantities(s, report)
+  services(s, report)
+  xdp(s, report)
+  multicast(s, report)
+  certificates(s, report)
+  options(s, report)
+  image(s, report)
+  pods(s, report)
+  restore(s, report)
+  return errors
 }
 
-/** All faults in a sentence. */
-export const faultText = (faults: readonly Fault[]): string =>
-  faults.map((f) => `${f.path}: ${f.message}`).join('; ')
+/** Joins validation errors into one message. */
+export const formatFieldErrors = (errors: readonly FieldError[]): string =>
+  errors.map((f) => `${f.path}: ${f.message}`).join('; ')
 
-type Say = (path: string, message: string) => void
+type Report = (path: string, message: string) => void
 
-const within = (say: Say, path: string, n: number, least: number, most: number): boolean => {
-  if (Number.isInteger(n) && n >= least && n <= most) return true
-  say(path, `must be a whole number from ${least} to ${most}, not ${n}`)
+const within = (report: Report, path: string, n: number, min: number, max: number): boolean => {
+  if (Number.isInteger(n) && n >= min && n <= max) return true
+  report(path, `must be a whole number from ${min} to ${max}, not ${n}`)
   return false
 }
 
-const names = ({ metadata }: TrackerCluster, say: Say): void => {
+const names = ({ metadata }: TrackerCluster, report: Report): void => {
   if (metadata.name.length > LIMITS.nameLength || !DNS_LABEL.test(metadata.name))
-    say(
+    report(
       'metadata.name',
       `must be lower-case letters, digits and hyphens, begin with a letter, and have at most ${LIMITS.nameLength} characters`,
     )
 }
 
-const sizes = (s: Settled, say: Say): void => {
-  within(say, 'spec.replicas', s.replicas, 1, LIMITS.replicas)
-  if (within(say, 'spec.maxVoters', s.maxVoters, 1, LIMITS.maxVoters) && s.maxVoters % 2 === 0)
-    say('spec.maxVoters', `must be odd: ${s.maxVoters} voters bear no more losses than ${s.maxVoters - 1}`)
+const sizes = (s: ResolvedSpec, report: Report): void => {
+  within(report, 'spec.replicas', s.replicas, 1, LIMITS.replicas)
+  if (within(report, 'spec.maxVoters', s.maxVoters, 1, LIMITS.maxVoters) && s.maxVoters % 2 === 0)
+    report('spec.maxVoters', `must be odd: ${s.maxVoters} voters bear no more losses than ${s.maxVoters - 1}`)
   const { autoscaling: a, tolerateFailures: f } = s
   if (a !== null) {
-    within(say, 'spec.autoscaling.min', a.min, 1, LIMITS.replicas)
-    within(say, 'spec.autoscaling.max', a.max, 1, LIMITS.replicas)
-    if (a.min > a.max) say('spec.autoscaling.min', `${a.min} is above spec.autoscaling.max (${a.max})`)
-    within(say, 'spec.autoscaling.announcesPerSecondPerReplica', a.announcesPerSecondPerReplica, 1, 1e8)
-    within(say, 'spec.autoscaling.memoryPercent', a.memoryPercent, 1, 100)
-    within(say, 'spec.autoscaling.upAfterSeconds', a.upAfterSeconds, 0, 86_400)
-    within(say, 'spec.autoscaling.downAfterSeconds', a.downAfterSeconds, 0, 86_400)
+    within(report, 'spec.autoscaling.min', a.min, 1, LIMITS.replicas)
+    within(report, 'spec.autoscaling.max', a.max, 1, LIMITS.replicas)
+    if (a.min > a.max) report('spec.autoscaling.min', `${a.min} is above spec.autoscaling.max (${a.max})`)
+    within(report, 'spec.autoscaling.announcesPerSecondPerReplica', a.announcesPerSecondPerReplica, 1, 1e8)
+    within(report, 'spec.autoscaling.memoryPercent', a.memoryPercent, 1, 100)
+    within(report, 'spec.autoscaling.upAfterSeconds', a.upAfterSeconds, 0, 86_400)
+    within(report, 'spec.autoscaling.downAfterSeconds', a.downAfterSeconds, 0, 86_400)
   }
-  if (f === undefined || !within(say, 'spec.tolerateFailures', f, 0, LIMITS.tolerateFailures)) return
-  const asked = 2 * f + 1
-  const [path, least] = a === null ? ['spec.replicas', s.replicas] : ['spec.autoscaling.min', a.min]
-  if (least < asked)
-    say(path, `must be at least ${asked}: spec.tolerateFailures: ${f} asks for ${asked} replicas`)
-  if (s.maxVoters < asked)
-    say('spec.maxVoters', `must be at least ${asked}: spec.tolerateFailures: ${f} asks for ${asked} voters`)
+  if (f === undefined || !within(report, 'spec.tolerateFailures', f, 0, LIMITS.tolerateFailures)) return
+  const required = 2 * f + 1
+  const [path, min] = a === null ? ['spec.replicas', s.replicas] : ['spec.autoscaling.min', a.min]
+  if (min < required)
+    report(path, `must be at least ${required}: spec.tolerateFailures: ${f} asks for ${required} replicas`)
+  if (s.maxVoters < required)
+    report(
+      'spec.maxVoters',
+      `must be at least ${required}: spec.tolerateFailures: ${f} asks for ${required} voters`,
+    )
 }
 
-const timesAndRoom = (s: Settled, say: Say): void => {
+const durationsAndQuantities = (s: ResolvedSpec, report: Report): void => {
   const keepalive = durationMs(s.keepalive)
   if (keepalive === null || keepalive < 50 || keepalive > 60_000)
-    say('spec.keepalive', `must be a duration from 50ms to 1m, such as 500ms or 1s, not "${s.keepalive}"`)
-  within(say, 'spec.missed', s.missed, 2, 100)
-  within(say, 'spec.replaceAfterSeconds', s.replaceAfterSeconds, 30, 86_400)
-  within(say, 'spec.rollout.settleSeconds', s.rollout.settleSeconds, 0, 3600)
+    report('spec.keepalive', `must be a duration from 50ms to 1m, such as 500ms or 1s, not "${s.keepalive}"`)
+  within(report, 'spec.missed', s.missed, 2, 100)
+  within(report, 'spec.replaceAfterSeconds', s.replaceAfterSeconds, 30, 86_400)
+  within(report, 'spec.rollout.settleSeconds', s.rollout.settleSeconds, 0, 3600)
   const memory = bytesOf(s.memory)
   if (memory === null || memory < 16 * 2 ** 20)
-    say('spec.memory', `must be a quantity of at least 16Mi, such as 512Mi, not "${s.memory}"`)
+    report('spec.memory', `must be a quantity of at least 16Mi, such as 512Mi, not "${s.memory}"`)
   const storage = bytesOf(s.storage.size)
   if (storage === null || storage < 2 ** 28)
-    say('spec.storage.size', `must be a quantity of at least 256Mi, such as 2Gi, not "${s.storage.size}"`)
+    report('spec.storage.size', `must be a quantity of at least 256Mi, such as 2Gi, not "${s.storage.size}"`)
   const limit = s.resources?.limits?.memory
   const limitBytes = limit === undefined ? null : bytesOf(limit)
   if (limit !== undefined && limitBytes === null)
-    say('spec.resources.limits.memory', `must be a quantity such as 1Gi, not "${limit}"`)
+    report('spec.resources.limits.memory', `must be a quantity such as 1Gi, not "${limit}"`)
   if (limitBytes !== null && memory !== null && limitBytes < memory + PROCESS_BYTES)
-    say(
+    report(
       'spec.resources.limits.memory',
       `${limit} is too little for spec.memory: ${s.memory} and the process itself: at least ${mebibytes(memory + PROCESS_BYTES)}`,
     )
 }
 
-const services = (s: Settled, say: Say): void => {
+const services = (s: ResolvedSpec, report: Report): void => {
   const { udp, http } = s.services
-  within(say, 'spec.services.udp.port', udp.port, 1, 65_535)
-  within(say, 'spec.services.http.port', http.port, 1, 65_535)
+  within(report, 'spec.services.udp.port', udp.port, 1, 65_535)
+  within(report, 'spec.services.http.port', http.port, 1, 65_535)
   for (const [field, service] of [
     ['udp', udp],
     ['http', http],
   ] as const) {
     const path = `spec.services.${field}`
     if (service.nodePort !== undefined) {
-      within(say, `${path}.nodePort`, service.nodePort, 1, 65_535)
+      within(report, `${path}.nodePort`, service.nodePort, 1, 65_535)
       if (service.type === 'ClusterIP')
-        say(
+        report(
           `${path}.nodePort`,
           `a Service of type ClusterIP has none: set ${path}.type to NodePort or LoadBalancer`,
         )
     }
     for (const range of service.loadBalancerSourceRanges ?? [])
       if (!CIDR.test(range))
-        say(`${path}.loadBalancerSourceRanges`, `"${range}" is no network such as 192.0.2.0/24`)
+        report(`${path}.loadBalancerSourceRanges`, `"${range}" is no network such as 192.0.2.0/24`)
   }
   for (const range of http.trustedProxies)
     if (!CIDR.test(range))
-      say('spec.services.http.trustedProxies', `"${range}" is no network such as 10.0.0.0/8`)
+      report('spec.services.http.trustedProxies', `"${range}" is no network such as 10.0.0.0/8`)
   const onNodes = s.hostNetwork || s.multicast.enabled
   for (const taken of [REPLICA_PORT, CONTROL_PORT, ...(onNodes ? [HEALTH_PORT, SIDECAR_PORT] : [])])
-    if (http.port === taken) say('spec.services.http.port', `${taken} is taken by the replicas themselves`)
+    if (http.port === taken) report('spec.services.http.port', `${taken} is taken by the replicas themselves`)
   if (onNodes && udp.port === PROXIED_PORT)
-    say('spec.services.udp.port', `${PROXIED_PORT} is taken by the replicas themselves`)
+    report('spec.services.udp.port', `${PROXIED_PORT} is taken by the replicas themselves`)
 }
 
-/** Names of interfaces have at most 15 characters in Linux. */
+/** Linux limits interface names to 15 characters. */
 const INTERFACE = /^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,14}$/
 
-const interfaceName = (say: Say, path: string, name: string | undefined): void => {
+const interfaceName = (report: Report, path: string, name: string | undefined): void => {
   if (name !== undefined && !INTERFACE.test(name))
-    say(
+    report(
       path,
       `"${name}" cannot be the name of a network interface: at most 15 characters, such as eth0; ip -br link lists them on a node`,
     )
-  if (name === 'lo') say(path, 'lo reaches nobody but the node itself')
+  if (name === 'lo') report(path, 'lo reaches nobody but the node itself')
 }
 
-const xdp = ({ xdp: { interface: name }, hostNetwork, options }: Settled, say: Say): void => {
-  interfaceName(say, 'spec.xdp.interface', name)
+const xdp = ({ xdp: { interface: name }, hostNetwork, options }: ResolvedSpec, report: Report): void => {
+  interfaceName(report, 'spec.xdp.interface', name)
   if (name !== undefined && !hostNetwork)
-    say(
+    report(
       'spec.xdp.interface',
       "needs spec.hostNetwork: what reaches a pod's own network has passed the node's stack already",
     )
   const engine = options['udp-engine']
-  if (engine === 'xdp') say('spec.options.udp-engine', 'xdp is set by the operator: use spec.xdp.interface')
+  if (engine === 'xdp')
+    report('spec.options.udp-engine', 'xdp is set by the operator: use spec.xdp.interface')
   else if (engine !== undefined && name !== undefined)
-    say('spec.options.udp-engine', 'names another engine than spec.xdp does: leave it out')
+    report('spec.options.udp-engine', 'names another engine than spec.xdp does: leave it out')
 }
 
-const multicast = ({ multicast: m, services: { udp }, topologySpread, options }: Settled, say: Say): void => {
+const multicast = (
+  { multicast: m, services: { udp }, topologySpread, options }: ResolvedSpec,
+  report: Report,
+): void => {
   const { interface: name, group } = m
-  interfaceName(say, 'spec.multicast.interface', name)
+  interfaceName(report, 'spec.multicast.interface', name)
   const port = groupPort(group)
   if (port === null)
-    say(
+    report(
       'spec.multicast.group',
       `must be an IPv4 group and a port, such as 239.192.69.69:5556, not "${group}"`,
     )
   if (!m.enabled) return
   if (port === udp.port || port === PROXIED_PORT)
-    say('spec.multicast.group', `port ${port} is taken by the replicas themselves`)
+    report('spec.multicast.group', `port ${port} is taken by the replicas themselves`)
   if (topologySpread.nodes === 'Off')
-    say(
+    report(
       'spec.topologySpread.nodes',
       'cannot be Off with spec.multicast: two replicas of a node would need the same ports',
     )
   for (const option of ['proxied-udp-port', 'proxied-udp-host'])
     if (options[option] !== undefined)
-      say(`spec.options.${option}`, 'is what the sidecar of spec.multicast speaks to: leave it as it is')
+      report(`spec.options.${option}`, 'is what the sidecar of spec.multicast speaks to: leave it as it is')
 }
 
-/** Port of `239.192.69.69:5556`; null: that is no group, or no port. */
+/**
+ * Returns the port of an IPv4 multicast endpoint such as `239.192.69.69:5556`, or null if the address or port
+ * is invalid.
+ */
 export const groupPort = (text: string): number | null => {
   const [, first, ...rest] = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3}):(\d{1,5})$/.exec(text) ?? []
   const port = Number(rest.pop())
@@ -234,68 +246,71 @@ export const groupPort = (text: string): number | null => {
   return fits && port >= 1 && port <= 65_535 ? port : null
 }
 
-const certificates = ({ tls, replicaTls, denyNetworks }: Settled, say: Say): void => {
+const certificates = ({ tls, replicaTls, denyNetworks }: ResolvedSpec, report: Report): void => {
   for (const [path, name] of [
     ['spec.tls.secretName', tls.secretName],
     ['spec.replicaTls.secretName', replicaTls.secretName],
   ] as const)
-    if (name !== undefined && !DNS_NAME.test(name)) say(path, `"${name}" is no name of a Secret`)
+    if (name !== undefined && !DNS_NAME.test(name)) report(path, `"${name}" is no name of a Secret`)
   if (tls.secretName !== undefined && tls.dnsNames.length > 0)
-    say(
+    report(
       'spec.tls.dnsNames',
       'are for a certificate that the operator makes: that of spec.tls.secretName has its names',
     )
   if (tls.secretName !== undefined && tls.secretName === replicaTls.secretName)
-    say(
+    report(
       'spec.replicaTls.secretName',
       'must be another Secret than that of spec.tls: whoever has a certificate for clients would be a replica',
     )
-  if (tls.mode === 'off' && tls.hsts) say('spec.tls.hsts', 'would lock browsers out: spec.tls.mode is off')
+  if (tls.mode === 'off' && tls.hsts) report('spec.tls.hsts', 'would lock browsers out: spec.tls.mode is off')
   for (const range of denyNetworks ?? [])
     if (parseNetwork(range) === null || !CIDR.test(range))
-      say('spec.denyNetworks', `"${range}" is no network such as 192.0.2.0/24`)
+      report('spec.denyNetworks', `"${range}" is no network such as 192.0.2.0/24`)
 }
 
-const options = (s: Settled, say: Say): void => {
+const options = (s: ResolvedSpec, report: Report): void => {
   for (const [name, value] of Object.entries(s.options)) {
     const path = `spec.options.${name}`
     const instead = RESERVED_OPTIONS[name]
     if (!/^[a-z][a-z0-9-]*$/.test(name))
-      say(path, 'is no name of an option: write it as in skep tracker --help, without the dashes in front')
+      report(path, 'is no name of an option: write it as in skep tracker --help, without the dashes in front')
     else if (instead !== undefined)
-      say(path, instead === '' ? 'is set by the operator itself' : `is set by the operator: use ${instead}`)
+      report(
+        path,
+        instead === '' ? 'is set by the operator itself' : `is set by the operator: use ${instead}`,
+      )
     else if (typeof value !== 'string' || value === '' || value.length > 4096 || /[\0\n]/.test(value))
-      say(path, 'must be a text of one line; write numbers and switches in quotes')
+      report(path, 'must be a text of one line; write numbers and switches in quotes')
   }
 }
 
-const image = (s: Settled, say: Say): void => {
+const image = (s: ResolvedSpec, report: Report): void => {
   if (s.image.repository === '')
-    say(
+    report(
       'spec.image.repository',
       'must name the image, and the operator was not told of its own (--image-repository); there is none that everybody could pull: docs/kubernetes/install.md says how to build one',
     )
 }
 
-const pods = (s: Settled, say: Say): void => {
+const pods = (s: ResolvedSpec, report: Report): void => {
   const { pod } = s
-  within(say, 'spec.pod.drainSeconds', pod.drainSeconds, 0, 600)
-  const least = pod.drainSeconds + 10
-  if (pod.terminationGracePeriodSeconds < least)
-    say(
+  within(report, 'spec.pod.drainSeconds', pod.drainSeconds, 0, 600)
+  const min = pod.drainSeconds + 10
+  if (pod.terminationGracePeriodSeconds < min)
+    report(
       'spec.pod.terminationGracePeriodSeconds',
-      `must be at least ${least}: spec.pod.drainSeconds (${pod.drainSeconds}) and 10 to stop`,
+      `must be at least ${min}: spec.pod.drainSeconds (${pod.drainSeconds}) and 10 to stop`,
     )
   if (s.hostNetwork && s.topologySpread.nodes === 'Off')
-    say(
+    report(
       'spec.topologySpread.nodes',
       'cannot be Off with spec.hostNetwork: two replicas of a node would need the same ports',
     )
   if (s.networkKey.secretName !== undefined && !DNS_NAME.test(s.networkKey.secretName))
-    say('spec.networkKey.secretName', `"${s.networkKey.secretName}" is no name of a Secret`)
+    report('spec.networkKey.secretName', `"${s.networkKey.secretName}" is no name of a Secret`)
 }
 
-const restore = ({ restoreFrom: r }: Settled, say: Say): void => {
+const restore = ({ restoreFrom: r }: ResolvedSpec, report: Report): void => {
   if (r !== undefined && (r.backup === undefined) === (r.claimName === undefined))
-    say('spec.restoreFrom', 'needs either backup or claimName')
+    report('spec.restoreFrom', 'needs either backup or claimName')
 }

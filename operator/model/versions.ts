@@ -1,14 +1,17 @@
-// Which versions of the image can do what: replicas refuse an option that they do not know.
-// Refuses: to compare tags that begin with no version; those are taken for newer ones.
+// Feature support by image version. The operator must check it because replicas reject unknown options. A tag
+// that does not start with a version is assumed to be new enough.
 
-/** Versions whose image is the first to have something. */
-export const FIRST = { multicast: [0, 3, 0], tls: [0, 4, 0], xdp: [0, 5, 0] } as const
+/** First version that supports each feature. */
+export const FIRST_VERSION_WITH = { multicast: [0, 3, 0], tls: [0, 4, 0], xdp: [0, 5, 0] } as const
 
 type Version = readonly number[]
 
-/** An operator that knows of a feature comes out of the same image as the replicas of its own version. */
-export const lacks = (what: keyof typeof FIRST, tag: string, own: string): boolean =>
-  isBefore(tag, FIRST[what]) && isBefore(tag, versionOf(own) ?? FIRST[what])
+/**
+ * True if the image `tag` predates a feature. A tag at least as new as the operator's version, `own`, always
+ * has the feature, because the operator and the replicas ship in the same image.
+ */
+export const lacksFeature = (feature: keyof typeof FIRST_VERSION_WITH, tag: string, own: string): boolean =>
+  isBefore(tag, FIRST_VERSION_WITH[feature]) && isBefore(tag, versionOf(own) ?? FIRST_VERSION_WITH[feature])
 
 const versionOf = (tag: string): Version | null =>
   /^v?(\d+)\.(\d+)\.(\d+)/.exec(tag)?.slice(1).map(Number) ?? null

@@ -1,22 +1,21 @@
-// What is said about a cluster: conditions, each with a word for programs and a sentence for people, and the
-// rest of status. Refuses: numbers that change with every pass. Status is written only when something
-// happened; times stand for durations.
+// Computes a cluster's conditions and the rest of its status. To avoid a status write on every reconcile,
+// fast-changing numbers are rounded and timestamps are reported instead of durations.
 
 import type { MemberReport } from '../model/facts.ts'
 import { replicaSelector } from '../model/labels.ts'
 import type { Condition, ConditionType, MemberState, TrackerClusterStatus } from '../model/types.ts'
 import { epochMs, majority, rfc3339 } from '../model/units.ts'
 import { certificatesReady } from './certificates.ts'
-import { startText } from './life.ts'
+import { podStartProblem } from './life.ts'
 import { knownVoters, reachedVoters } from './membership.ts'
-import { mostReplicas, multicastReady } from './multicast.ts'
+import { maxSchedulableReplicas, multicastReady } from './multicast.ts'
 import {
   memberAt,
   names,
   plural,
   podOf,
   readyPods,
-  spare,
+  spareVoters,
   surging,
   type Verdict,
   type View,
@@ -24,29 +23,36 @@ import {
 } from './view.ts'
 import { xdpReady } from './xdp.ts'
 
-/** The same wait, or the same step so often, is Stalled. */
+/**
+ * Stalled is set after waiting this long for the same reason, or after repeating the same step this many
+ * times.
+ */
 const STALLED_AFTER_MS = 600_000
 const STALLED_AFTER_STEPS = 5
-/** The same step failed so often. */
+/** Stalled is also set after the same step has failed this many times. */
 const STALLED_AFTER_FAILURES = 3
-/** Fewer announces say nothing about where clients come from. */
-const ANNOUNCES_FOR_A_WORD = 200
-/** Reasons of Ready that say that the cluster was whole once. */
-const FORMED = /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|CannotAsk|Hibernated)$/
-/** Checks whose word is that something is wrong, not only on its way. */
-const WRONG =
+/** Minimum number of announces needed to judge whether client IPs are preserved. */
+const MIN_ANNOUNCES_FOR_IP_CHECK = 200
+/** Reasons of the Ready condition that imply the cluster was once fully formed. */
+const FORMED_REASONS = /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|CannotAsk|Hibernated)$/
+/** Verdict reasons that indicate a problem rather than normal progress. */
+const PROBLEM_REASONS =
   /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|CannotAsk|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|BirthAwaited|CertificateAwaited)$/
 
-type Said = Pick<Condition, 'status' | 'reason' | 'message'>
-const said = (status: Said['status'], reason: string, message: string): Said => ({ status, reason, message })
+type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
+const condition = (status: ConditionState['status'], reason: string, message: string): ConditionState => ({
+  status,
+  reason,
+  message,
+})
 
 export const conditionsOf = (v: View, verdict: Verdict, settled: boolean, repeated: number): Condition[] => {
-  const all: Record<ConditionType, Said | null> = {
+  const all: Record<ConditionType, ConditionState | null> = {
     Ready: ready(v),
     Progressing: settled
-      ? said('False', 'Settled', 'all is as the specification asks')
-      : said(
-          WRONG.test(verdict.reason) && verdict.reason !== 'Recovering' ? 'False' : 'True',
+      ? condition('False', 'Settled', 'all is as the specification asks')
+      : condition(
+          PROBLEM_REASONS.test(verdict.reason) && verdict.reason !== 'Recovering' ? 'False' : 'True',
           verdict.reason,
           verdict.message,
         ),
@@ -61,7 +67,7 @@ export const conditionsOf = (v: View, verdict: Verdict, settled: boolean, repeat
   return Object.entries(all).flatMap(([type, s]) => (s === null ? [] : merged(v, type, s)))
 }
 
-const merged = (v: View, type: string, s: Said): Condition => {
+const merged = (v: View, type: string, s: ConditionState): Condition => {
   const before = v.status.conditions?.find((c) => c.type === type)
   const kept = before !== undefined && before.status === s.status
   return {
@@ -73,36 +79,44 @@ const merged = (v: View, type: string, s: Said): Condition => {
 }
 
 /**
- * Clients are answered. A new cluster is ready once it is whole; later, one replica less does not make it
- * unready.
+ * Computes the Ready condition: clients are being served. A new cluster becomes ready once all replicas are
+ * up. After that, losing a replica does not make it unready.
  */
-const ready = (v: View): Said => {
+const ready = (v: View): ConditionState => {
   const before = v.status.conditions?.find((c) => c.type === 'Ready')
-  const formed = before !== undefined && FORMED.test(before.reason)
-  const able = readyPods(v)
-  if (v.clusterID === null) return said('False', 'Birth', 'there is no cluster yet')
+  const formed = before !== undefined && FORMED_REASONS.test(before.reason)
+  const readyCount = readyPods(v)
+  if (v.clusterID === null) return condition('False', 'Birth', 'there is no cluster yet')
   if (v.spec.hibernated && v.pods.size === 0)
-    return said('False', 'Hibernated', 'asleep: spec.hibernated is set')
-  if (v.leader === null && able > 0 && v.reports.size < v.pods.size)
-    return said('Unknown', 'CannotAsk', 'replicas are ready, but do not answer the operator')
-  // A replica stays ready for ten seconds without a leader: an election makes nobody unready.
-  if (v.leader === null && able > 0 && formed)
-    return said('True', 'Electing', 'no replica leads at the moment; replicas are still ready')
+    return condition('False', 'Hibernated', 'asleep: spec.hibernated is set')
+  if (v.leader === null && readyCount > 0 && v.reports.size < v.pods.size)
+    return condition('Unknown', 'CannotAsk', 'replicas are ready, but do not answer the operator')
+  // A replica stays ready for ten seconds without a leader, so an election does not affect readiness.
+  if (v.leader === null && readyCount > 0 && formed)
+    return condition('True', 'Electing', 'no replica leads at the moment; replicas are still ready')
   if (v.leader === null)
-    return said(
+    return condition(
       'False',
       quorumLost(v) ? 'QuorumLost' : formed ? 'NoLeader' : 'Forming',
       'no replica leads, so joins wait',
     )
-  if (!formed && (able < v.wish.replicas || voters(v).length < v.wishedVoters))
-    return said(
+  if (!formed && (readyCount < v.wish.replicas || voters(v).length < v.wishedVoters))
+    return condition(
       'False',
       'Forming',
-      `${able} of ${plural(v.wish.replicas, 'replica')} ready, ${voters(v).length} of ${plural(v.wishedVoters, 'voter')}`,
+      `${readyCount} of ${plural(v.wish.replicas, 'replica')} ready, ${voters(v).length} of ${plural(v.wishedVoters, 'voter')}`,
     )
-  if (able === 0)
-    return said('False', 'NoEndpoint', `${v.leader.pod} leads, but no replica is ready to answer clients`)
-  return said('True', 'Serving', `${v.leader.pod} leads, ${plural(able, 'replica')} ready to answer clients`)
+  if (readyCount === 0)
+    return condition(
+      'False',
+      'NoEndpoint',
+      `${v.leader.pod} leads, but no replica is ready to answer clients`,
+    )
+  return condition(
+    'True',
+    'Serving',
+    `${v.leader.pod} leads, ${plural(readyCount, 'replica')} ready to answer clients`,
+  )
 }
 
 const quorumLost = (v: View): boolean => {
@@ -111,14 +125,14 @@ const quorumLost = (v: View): boolean => {
   return !asleep && v.leader === null && known > 0 && reachedVoters(v) < majority(known) && readyPods(v) === 0
 }
 
-const degraded = (v: View, verdict: Verdict): Said => {
-  if (WRONG.test(verdict.reason)) return said('True', verdict.reason, verdict.message)
+const degraded = (v: View, verdict: Verdict): ConditionState => {
+  if (PROBLEM_REASONS.test(verdict.reason)) return condition('True', verdict.reason, verdict.message)
   const silent = [...v.silentSince].filter(([i]) => v.pods.has(i) || memberAt(v, i) !== null)
-  // Who was never a member may still be getting its image.
+  // Allow more time for a pod that has not joined yet, since it may still be pulling its image.
   const away = silent.filter(([i, since]) => v.nowMs - since >= (memberAt(v, i) === null ? 120_000 : 15_000))
   for (const [ordinal, since] of away) {
-    const why = startText(v, ordinal)
-    return said(
+    const why = podStartProblem(v, ordinal)
+    return condition(
       'True',
       why === null ? 'MemberLost' : 'PodCannotStart',
       `${podOf(v, ordinal)} has not been heard of since ${rfc3339(since)}${why === null ? '' : `; ${why}`}`,
@@ -130,80 +144,84 @@ const degraded = (v: View, verdict: Verdict): Said => {
     memberAt(v, cut.ordinal!)?.alive !== true &&
     v.reports.get(cut.ordinal!)!.birthAwaits === ''
   )
-    return said(
+    return condition(
       'True',
       'MemberCutOff',
       `${cut.name} answers the operator, but not the leader (${v.leader!.pod})`,
     )
   for (const ordinal of v.pods.keys()) {
-    const why = startText(v, ordinal)
+    const why = podStartProblem(v, ordinal)
     if (
       why !== null &&
       v.pods.get(ordinal)?.ready === false &&
       !/^(ContainerCreating|PodInitializing)$/.test(v.pods.get(ordinal)!.waiting)
     )
-      return said('True', 'PodCannotStart', why)
+      return condition('True', 'PodCannotStart', why)
   }
   const disk = v.members.find((m) => m.diskFails)?.name ?? nameWith(v, (r) => r.diskFull)
   if (disk !== undefined)
-    return said('True', 'DiskFails', `the disk of ${disk} takes no writes: joins are refused where it leads`)
-  if (v.wish.memory !== '') return said('True', 'TableNearlyFull', v.wish.memory)
-  const most = mostReplicas(v.seen, v.spec)
-  if (v.spec.autoscaling === null && v.spec.replicas > most)
-    return said(
+    return condition(
+      'True',
+      'DiskFails',
+      `the disk of ${disk} takes no writes: joins are refused where it leads`,
+    )
+  if (v.wish.memory !== '') return condition('True', 'TableNearlyFull', v.wish.memory)
+  const maxReplicas = maxSchedulableReplicas(v.seen, v.spec)
+  if (v.spec.autoscaling === null && v.spec.replicas > maxReplicas)
+    return condition(
       'True',
       'TooFewNodes',
-      `${plural(v.spec.replicas, 'replica')} are asked for, but with multicast each needs a node of its own, and ${most} have one`,
+      `${plural(v.spec.replicas, 'replica')} are asked for, but with multicast each needs a node of its own, and ${maxReplicas} have one`,
     )
   const full = nameWith(v, (r) => r.tableShare > 0.95)
   if (full !== undefined)
-    return said(
+    return condition(
       'True',
       'TableNearlyFull',
       `the swarm table of ${full} is more than 95 % full: new peers may not be stored`,
     )
-  return said('False', 'AsWished', 'nothing is missing')
+  return condition('False', 'AsWished', 'nothing is missing')
 }
 
 const nameWith = (v: View, fits: (r: MemberReport) => boolean): string | undefined =>
   [...v.reports.values()].find(fits)?.name
 
-const quorumAtRisk = (v: View): Said => {
-  if (v.pods.size === 0) return said('Unknown', 'Stopped', 'no replica runs')
+const quorumAtRisk = (v: View): ConditionState => {
+  if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replica runs')
   if (v.leader === null)
     return quorumLost(v)
-      ? said('True', 'QuorumLost', 'fewer than a majority of the voters can be reached')
-      : said('Unknown', 'NoLeader', 'nobody leads who could tell')
+      ? condition('True', 'QuorumLost', 'fewer than a majority of the voters can be reached')
+      : condition('Unknown', 'NoLeader', 'nobody leads who could tell')
   const all = voters(v)
   const silent = all.filter((m) => !m.alive)
-  const more = spare(all)
+  const more = spareVoters(all)
   if (all.length === 1)
     return v.wishedVoters === 1
-      ? said('False', 'OneVoter', 'one voter, as asked for: while it is away, joins wait')
-      : said(
+      ? condition('False', 'OneVoter', 'one voter, as asked for: while it is away, joins wait')
+      : condition(
           'True',
           'OneVoter',
           `one voter until ${plural(v.wishedVoters, 'replica')} can vote: it must not be lost`,
         )
   if (more <= 0)
-    return said(
+    return condition(
       'True',
       'NoSpareVoter',
       `${silent.length === 0 ? plural(all.length, 'voter') : `${names(silent)} silent`}: one more lost and nothing can be changed any more`,
     )
-  return said('False', 'Spare', `${plural(more, 'voter')} more may be lost`)
+  return condition('False', 'Spare', `${plural(more, 'voter')} more may be lost`)
 }
 
-const stalled = (v: View, verdict: Verdict, settled: boolean, repeated: number): Said => {
+const stalled = (v: View, verdict: Verdict, settled: boolean, repeated: number): ConditionState => {
   const { failure } = v.seen
   if (repeated >= STALLED_AFTER_FAILURES && failure !== '')
-    return said('True', 'StepFails', `${verdict.message}: that does not succeed: ${failure}`)
+    return condition('True', 'StepFails', `${verdict.message}: that does not succeed: ${failure}`)
   if (repeated >= STALLED_AFTER_STEPS)
-    return said('True', 'SameStepAgain', `taken again and again without effect: ${verdict.message}`)
+    return condition('True', 'SameStepAgain', `taken again and again without effect: ${verdict.message}`)
   const since = waitingSince(v, verdict, settled)
   if (since !== null && v.nowMs - since >= STALLED_AFTER_MS)
-    return said('True', 'NothingHappens', `waiting since ${rfc3339(since)}: ${verdict.message}`)
-  return said('False', 'Moving', 'nothing is waited for in vain')
+    return condition('True', 'NothingHappens', `waiting since ${rfc3339(since)}: ${verdict.message}`)
+  return condition('False', 'Moving', 'nothing is waited for in vain')
 }
 
 const waitingSince = (v: View, verdict: Verdict, settled: boolean): number | null => {
@@ -213,40 +231,41 @@ const waitingSince = (v: View, verdict: Verdict, settled: boolean): number | nul
 }
 
 /**
- * A tracker hands out the addresses it sees: if something on the way replaces them, it hands out that thing's
- * address.
+ * Computes the ClientIPPreserved condition. The tracker returns the source addresses it sees as peers, so
+ * with source NAT it would return the address of a node or gateway.
  */
-const clientIPPreserved = (v: View): Said => {
+const clientIPPreserved = (v: View): ConditionState => {
   const hidden = v.seen.services.find(
     (s) => s.externalTrafficPolicy === 'Cluster' && (s.type === 'NodePort' || s.type === 'LoadBalancer'),
   )
   const field = hidden === undefined ? '' : `spec.services.${hidden.protocol}.externalTrafficPolicy`
   if (hidden !== undefined)
-    return said(
+    return condition(
       'False',
       'TrafficPolicyCluster',
       `${field} is Cluster: nodes put their own address in place of the client's. Set it to Local`,
     )
   const reports = [...v.reports.values()]
   const announces = reports.reduce((sum, r) => sum + r.announces, 0)
-  const hiddenOnes = reports.reduce((sum, r) => sum + r.announcesPrivate, 0)
-  if (announces < ANNOUNCES_FOR_A_WORD)
-    return said('Unknown', 'NoTraffic', 'too few announces so far to tell')
-  if (hiddenOnes * 2 < announces) return said('True', 'PublicClients', 'announces come from public addresses')
+  const privateAnnounces = reports.reduce((sum, r) => sum + r.announcesPrivate, 0)
+  if (announces < MIN_ANNOUNCES_FOR_IP_CHECK)
+    return condition('Unknown', 'NoTraffic', 'too few announces so far to tell')
+  if (privateAnnounces * 2 < announces)
+    return condition('True', 'PublicClients', 'announces come from public addresses')
   if (v.spec.allowPrivate === 'on')
-    return said(
+    return condition(
       'Unknown',
       'PrivateNetwork',
       'most announces come from private addresses, which spec.allowPrivate allows',
     )
-  return said(
+  return condition(
     'False',
     'ClientsHidden',
     'most announces come from private addresses, as of nodes or a gateway: something in front of the tracker hides its clients',
   )
 }
 
-/** The whole status but for lastStep. */
+/** Returns the whole status except `lastStep`. */
 export const statusOf = (
   v: View,
   verdict: Verdict,
@@ -257,7 +276,7 @@ export const statusOf = (
   const { leader, seen } = v
   const reports = [...v.reports.values()]
   const recovery = verdict.recovery ?? before.recovery
-  const born = verdict.step.kind === 'record-birth' ? verdict.step.clusterID : v.clusterID
+  const clusterId = verdict.step.kind === 'record-birth' ? verdict.step.clusterID : v.clusterID
   const sum = (of: (r: MemberReport) => number): number => reports.reduce((n, r) => n + of(r), 0)
   const version = reports.map((r) => r.version).sort(byVersion)[0] ?? before.version
   const voting = leader === null ? before.voters : voters(v).length
@@ -266,7 +285,7 @@ export const statusOf = (
   return {
     observedGeneration: seen.resource.metadata.generation,
     conditions,
-    ...(born === null ? {} : { clusterID: born }),
+    ...(clusterId === null ? {} : { clusterID: clusterId }),
     ...(leader === null ? {} : { leader: leader.pod }),
     ...(term === undefined ? {} : { term }),
     replicas: seen.pods.length,
@@ -274,12 +293,12 @@ export const statusOf = (
     ...(voting === undefined ? {} : { voters: voting }),
     wishedReplicas: v.wish.replicas,
     selector: replicaSelector(v.name),
-    announcesPerSecond: steady(
+    announcesPerSecond: smoothed(
       before.announcesPerSecond,
       sum((r) => r.announcesPerSecond),
     ),
-    torrents: steady(before.torrents, leader?.report.torrents ?? before.torrents ?? 0),
-    peers: steady(before.peers, leader?.report.peers ?? before.peers ?? 0),
+    torrents: smoothed(before.torrents, leader?.report.torrents ?? before.torrents ?? 0),
+    peers: smoothed(before.peers, leader?.report.peers ?? before.peers ?? 0),
     ...(version === undefined ? {} : { version }),
     members: membersOf(v),
     ...(v.wish.window === null ? {} : { autoscaling: v.wish.window }),
@@ -295,8 +314,8 @@ const waitingOf = (v: View, verdict: Verdict, settled: boolean): Pick<TrackerClu
   return since === null ? {} : { waiting: { reason: verdict.reason, since: rfc3339(since) } }
 }
 
-/** Two digits, and the number before as long as it is about right: status is no metric. */
-const steady = (before: number | undefined, now: number): number => {
+/** Rounds to two significant digits, and keeps the previous value if it is within 10%. */
+const smoothed = (before: number | undefined, now: number): number => {
   if (before !== undefined && Math.abs(now - before) <= Math.max(before, now) * 0.1) return before
   return now === 0 ? 0 : Number(now.toPrecision(2))
 }
@@ -316,7 +335,8 @@ const memberState = (v: View, ordinal: number): MemberState => {
   const silent = v.silentSince.get(ordinal)
   const id = member?.id ?? (report?.memberID || undefined)
   const version = report?.version
-  const detail = startText(v, ordinal) ?? (report?.birthAwaits || report?.removed || report?.notReady || '')
+  const detail =
+    podStartProblem(v, ordinal) ?? (report?.birthAwaits || report?.removed || report?.notReady || '')
   const lag =
     member === null || !member.alive || member.lag === null ? undefined : coarse(member.lag, member.caughtUp)
   return {
@@ -332,7 +352,7 @@ const memberState = (v: View, ordinal: number): MemberState => {
   }
 }
 
-/** Powers of two: how far it is, not each entry. */
+/** Rounds the lag up to a power of two, or returns 0 if the member is caught up. */
 const coarse = (lag: number, caughtUp: boolean): number =>
   caughtUp ? 0 : 2 ** Math.ceil(Math.log2(Math.max(1, lag)))
 
@@ -342,7 +362,7 @@ const roleOf = (v: View, ordinal: number): MemberState['role'] => {
   if (report !== undefined && report.removed !== '') return 'Removed'
   if (v.silentSince.has(ordinal)) return v.pods.has(ordinal) ? 'Silent' : 'Stopped'
   if (member === null) {
-    // Without a leader, what the replica itself says.
+    // Without a leader's view, use the replica's own report.
     const own = report?.members.find((m) => m.id === report.memberID)
     return own === undefined ? 'Joining' : own.voter ? 'Voter' : 'Learner'
   }

@@ -1,81 +1,83 @@
-// What is decided about owned objects before any step: how an empty pod may come to a cluster, how many pods
-// a new StatefulSet begins with, whether pods may start at all. observe.ts compares the objects with what
-// comes of this. Refuses: to let a second cluster come into being. docs/decisions/0006-operator-birth.md
-// tells the whole story.
+// Decisions about owned objects that precede any step: the bootstrap mode, the initial size of a new
+// StatefulSet, and whether pods may start. observe.ts compares the live objects with those built from these
+// decisions. The rules ensure that a second cluster is never bootstrapped under the same name; see
+// docs/decisions/0006-operator-birth.md.
 
-import type { BirthMode, Observed } from '../model/facts.ts'
-import { settle } from '../model/settle.ts'
-import type { Decided } from '../model/steps.ts'
+import type { BootstrapMode, Observed } from '../model/facts.ts'
+import { withDefaults } from '../model/settle.ts'
+import type { Decisions } from '../model/steps.ts'
 import type { TrackerClusterSpec } from '../model/types.ts'
-import { mayBegin, tlsDecided } from './certificates.ts'
-import { multicastDecided } from './multicast.ts'
-import { xdpDecided } from './xdp.ts'
+import { certificatesAllowStart, decideTls } from './certificates.ts'
+import { decideMulticast } from './multicast.ts'
+import { decideXdp } from './xdp.ts'
 
-/** All that was ever written or said about which cluster this is; `drift` is not looked at. */
-type Seen = Omit<Observed, 'drift'>
+/** The observed state without `drift`, which is derived from these decisions. */
+type DecisionInput = Omit<Observed, 'drift'>
 
-/** The cluster's ID as recorded, or as a replica says it; null: there was never any. */
-export const clusterIdOf = (seen: Seen): string | null => {
+/** Returns the recorded cluster ID, or else one that a replica reports. Returns null if there is neither. */
+export const clusterIdOf = (seen: DecisionInput): string | null => {
   const recorded = recordedId(seen)
   if (recorded !== null) return recorded
-  const said = seen.members.map((m) => m.report?.clusterID ?? '').filter((id) => id !== '')
-  return said[0] ?? null
+  const reported = seen.members.map((m) => m.report?.clusterID ?? '').filter((id) => id !== '')
+  return reported[0] ?? null
 }
 
-/** Of status, or, where that was lost, of the ConfigMap. */
-export const recordedId = (seen: Seen): string | null => {
+/** Returns the cluster ID from the status or, if the status was lost, from the ConfigMap. */
+export const recordedId = (seen: DecisionInput): string | null => {
   const inStatus = seen.resource.status?.clusterID ?? ''
   if (inStatus !== '') return inStatus
   return seen.config?.clusterID ?? null
 }
 
-export const decide = (seen: Seen): Decided => {
+export const decide = (seen: DecisionInput): Decisions => {
   const { statefulSet, claims } = seen
   const highest = Math.max(-1, ...claims.map((c) => c.ordinal))
   const size = statefulSet?.size ?? Math.max(1, highest + 1)
   return {
-    birth: birthMode(seen),
+    birth: bootstrapMode(seen),
     clusterID: recordedId(seen),
     replicas: statefulSet?.replicas ?? size,
     size,
     targets: targets(seen),
-    multicast: multicastDecided(seen),
-    xdp: xdpDecided(seen),
-    ...tlsDecided(seen),
-    startPods: startPods(seen) && mayBegin(seen),
+    multicast: decideMulticast(seen),
+    xdp: decideXdp(seen),
+    ...decideTls(seen),
+    startPods: startPods(seen) && certificatesAllowStart(seen),
   }
 }
 
 /**
- * Replicas that have Services of their own, which are there before the replicas are. Those that autoscaling
- * adds for a while have none: an address in torrents has to last.
+ * Returns the number of replicas that get per-replica Services. Replicas above the autoscaling minimum get
+ * none, because an address published in torrents must be permanent.
  */
-export const addressed = (spec: TrackerClusterSpec): number => {
-  const { services, replicas, autoscaling } = settle(spec, '')
+export const perReplicaServiceCount = (spec: TrackerClusterSpec): number => {
+  const { services, replicas, autoscaling } = withDefaults(spec, '')
   return services.perReplica.enabled ? (autoscaling?.min ?? replicas) : 0
 }
 
-/** Where they lead; one that is not there yet will lead home. */
-const targets = ({ resource, ownServices }: Seen): number[] =>
-  Array.from({ length: addressed(resource.spec) }, (_, i) => {
-    const there = ownServices.find((s) => s.ordinal === i && s.target !== null)
-    return there?.target ?? i
+/**
+ * Returns the current target of each per-replica Service. A Service that does not exist yet targets its own
+ * replica.
+ */
+const targets = ({ resource, ownServices }: DecisionInput): number[] =>
+  Array.from({ length: perReplicaServiceCount(resource.spec) }, (_, i) => {
+    const existing = ownServices.find((s) => s.ordinal === i && s.target !== null)
+    return existing?.target ?? i
   })
 
 /**
- * Once `join`, always `join`. `create` is only for a cluster of which nothing is there but what the operator
- * itself has begun: claims that are older than the StatefulSet may hold a cluster, and a volume filled from a
- * backup does.
+ * Returns the bootstrap mode, which never changes from `join` back to `create`. `create` is chosen only if no
+ * prior state exists, because existing claims or a restored volume may already hold a cluster.
  */
-const birthMode = (seen: Seen): BirthMode => {
+const bootstrapMode = (seen: DecisionInput): BootstrapMode => {
   if (recordedId(seen) !== null) return 'join'
   if (seen.config !== null) return seen.config.birth
   if (seen.resource.spec.restoreFrom !== undefined) return 'join'
   return seen.claims.length > 0 || seen.statefulSet !== null ? 'join' : 'create'
 }
 
-/** With a backup to begin with: not before pod 0's volume is filled. */
-const startPods = (seen: Seen): boolean => {
+/** False while pod 0's volume still has to be restored from a backup. */
+const startPods = (seen: DecisionInput): boolean => {
   if (seen.statefulSet !== null || recordedId(seen) !== null) return true
   if (seen.resource.spec.restoreFrom === undefined) return true
   return seen.jobs.some((j) => j.purpose === 'restore' && j.state === 'succeeded')

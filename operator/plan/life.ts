@@ -1,15 +1,15 @@
-// The beginning and the end of a cluster, and its sleep: deletion, owned objects, birth, hibernation.
-// Refuses: to touch anything of a cluster whose ID is not the recorded one, and to create one where there may
-// be one.
+// Planner checks for the cluster lifecycle: deletion, owned objects, bootstrap, hibernation and volumes. They
+// never modify a cluster whose ID differs from the recorded one, and never bootstrap a cluster where one may
+// already exist.
 
 import { FINALIZER } from '../model/labels.ts'
 import { ordinalOf } from '../model/names.ts'
 import { bytesOf } from '../model/units.ts'
-import { faultText, validate } from '../model/validate.ts'
+import { formatFieldErrors, validate } from '../model/validate.ts'
 import { clusterIdOf } from './decided.ts'
 import { plural, podOf, resize, type Verdict, type View, wait } from './view.ts'
 
-/** Volumes are emptied or deleted only when that was asked for; otherwise there is nothing to wait for. */
+/** A finalizer is needed only if volumes must be purged or deleted with the cluster. */
 const needsFinalizer = (v: View): boolean => v.spec.purgeOnDelete || v.spec.storage.retention === 'Delete'
 
 export const beingDeleted = (v: View): Verdict | null => {
@@ -29,13 +29,13 @@ export const beingDeleted = (v: View): Verdict | null => {
       'Deleting',
       `${plural(v.pods.size, 'replica')} still to stop before their volumes can be touched`,
     )
-  return emptied(v) ?? claimsDeleted(v) ?? finished()
+  return purgeVolumes(v) ?? deleteClaims(v) ?? finished()
 }
 
-/** A Job for each volume that empties it. */
-const emptied = (v: View): Verdict | null => {
+/** Runs a purge Job for each volume. Returns null when all have succeeded. */
+const purgeVolumes = (v: View): Verdict | null => {
   if (!v.spec.purgeOnDelete) return null
-  // A claim on its way out was emptied before, and its Job went with it.
+  // A terminating claim was already purged, and its Job was deleted with it.
   const left = [...v.claims.values()].filter((c) => !c.deleting).map((c) => c.ordinal)
   for (const ordinal of left.sort((a, b) => a - b)) {
     const job = v.seen.jobs.find((j) => j.purpose === 'purge' && j.ordinal === ordinal)
@@ -55,7 +55,7 @@ const emptied = (v: View): Verdict | null => {
   return null
 }
 
-const claimsDeleted = (v: View): Verdict | null => {
+const deleteClaims = (v: View): Verdict | null => {
   if (v.spec.storage.retention !== 'Delete') return null
   const claim = [...v.claims.values()].find((c) => !c.deleting)
   if (claim !== undefined)
@@ -73,10 +73,13 @@ const finished = (): Verdict => ({
   message: 'all that was to be deleted is gone',
 })
 
-export const atFault = (v: View): Verdict | null => {
-  const faults = validate(v.seen.resource)
-  if (faults.length === 0) return null
-  return wait('InvalidSpec', `nothing is changed until the specification is mended: ${faultText(faults)}`)
+export const invalidSpec = (v: View): Verdict | null => {
+  const errors = validate(v.seen.resource)
+  if (errors.length === 0) return null
+  return wait(
+    'InvalidSpec',
+    `nothing is changed until the specification is mended: ${formatFieldErrors(errors)}`,
+  )
 }
 
 export const paused = (v: View): Verdict | null =>
@@ -115,7 +118,10 @@ export const objectsDiffer = (v: View): Verdict | null => {
   }
 }
 
-/** Two clusters under one name: whatever is done could destroy one of them. */
+/**
+ * Halts the planner if a replica reports a different cluster ID, because any step could destroy one of the
+ * two clusters.
+ */
 export const foreignCluster = (v: View): Verdict | null => {
   if (v.clusterID === null) return null
   for (const [ordinal, r] of v.reports)
@@ -128,7 +134,7 @@ export const foreignCluster = (v: View): Verdict | null => {
   return null
 }
 
-export const birth = (v: View): Verdict | null => {
+export const bootstrap = (v: View): Verdict | null => {
   if (v.clusterID !== null) return null
   const id = clusterIdOf(v.seen)
   if (id !== null)
@@ -146,11 +152,11 @@ export const birth = (v: View): Verdict | null => {
       `volumes of this name were there before (${[...v.claims.values()].map((c) => c.name).join(', ')}), so no new cluster is created: ` +
         `the one on them has to come up${awaits === undefined ? '' : ` (${awaits})`}. If they hold none, delete them and this resource`,
     )
-  return wait('Starting', startText(v, 0) ?? 'the first replica is starting', 500)
+  return wait('Starting', podStartProblem(v, 0) ?? 'the first replica is starting', 500)
 }
 
-/** Why a pod does not run; null: it does, or is about to. */
-export const startText = (v: View, ordinal: number): string | null => {
+/** Returns why a pod cannot start, or null if it is running or starting normally. */
+export const podStartProblem = (v: View, ordinal: number): string | null => {
   const pod = v.pods.get(ordinal)
   if (pod === undefined || pod.waiting === '') return null
   const message = pod.waitingMessage === undefined ? '' : `: ${pod.waitingMessage}`
@@ -175,7 +181,7 @@ const restore = (v: View): Verdict | null => {
   return wait('Restoring', 'the volume of the first replica is being filled from the backup')
 }
 
-export const sleepAndWake = (v: View): Verdict | null => {
+export const hibernation = (v: View): Verdict | null => {
   const { statefulSet } = v.seen
   if (statefulSet === null) return null
   if (!v.spec.hibernated) return wake(v, statefulSet.replicas, statefulSet.size)
@@ -189,7 +195,10 @@ export const sleepAndWake = (v: View): Verdict | null => {
   return wait('Hibernated', `asleep: spec.hibernated is set, ${plural(v.claims.size, 'volume')} kept`, 60_000)
 }
 
-/** Also where somebody else has made the StatefulSet smaller: members were not asked, so they come back. */
+/**
+ * Restores the StatefulSet's size after hibernation. This also undoes an external scale-down, which would not
+ * have removed the Raft members.
+ */
 const wake = (v: View, replicas: number, size: number): Verdict | null => {
   if (replicas >= size) return null
   const before = replicas === 0 ? 'wakes up' : `was scaled down to ${replicas} by somebody else`
@@ -200,7 +209,7 @@ const wake = (v: View, replicas: number, size: number): Verdict | null => {
   }
 }
 
-/** Volumes of ordinals that are no more, where they are not to be kept. */
+/** Deletes the claims of ordinals that were scaled away, if the retention policy is Delete. */
 export const leftoverClaims = (v: View): Verdict | null => {
   const { statefulSet } = v.seen
   if (statefulSet === null || v.leader === null || v.spec.storage.retention !== 'Delete') return null
@@ -217,10 +226,10 @@ export const leftoverClaims = (v: View): Verdict | null => {
 }
 
 /**
- * Volumes grow where they are; a smaller wish is refused by model/validate.ts and the schema. Those of no
- * replica stay as they are.
+ * Expands claims that are smaller than `spec.storage.size`. The CRD schema rejects a decrease. Claims that no
+ * replica uses are left unchanged.
  */
-export const smallClaims = (v: View): Verdict | null => {
+export const expandClaims = (v: View): Verdict | null => {
   const { statefulSet } = v.seen
   const { size } = v.spec.storage
   const bytes = bytesOf(size) ?? 0

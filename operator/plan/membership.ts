@@ -1,13 +1,12 @@
-// Who is a member: finish what is under way, replace in place, let vote, grow, shrink. The next single step,
-// and none without a leader. Refuses: to count pods as members, to take a second step before the first is
-// through, to reap anybody for a short silence, and to shrink by anything but the specification.
+// Planner checks for Raft membership: finish pending changes, replace lost members, promote and demote, scale
+// up and scale down. Membership changes need a leader and are made one at a time. A member is replaced only
+// after the grace period, and the cluster shrinks only when its desired size does.
 
 import type { MemberReport } from '../model/facts.ts'
 import { majority, oddUpTo, rfc3339 } from '../model/units.ts'
 import {
-  aimedAt,
   claimOf,
-  heir,
+  desiredPodCount,
   type Leader,
   type Member,
   memberAt,
@@ -16,25 +15,31 @@ import {
   podOf,
   readyPods,
   resize,
-  spare,
+  spareVoters,
   surging,
+  transferTarget,
   type Verdict,
   type View,
   voters,
   wait,
 } from './view.ts'
 
-/** New pods at once: voters change by twos, and each newcomer takes the whole state from the leader. */
-const GROW_AT_ONCE = 2
-/** Reasons for which a pod never ran: an empty volume would mend nothing. */
-const NOT_THE_DISK = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
 /**
- * Exit codes of a replica whose disk or log is damaged, whose volume was set back to an older copy, or that
- * was removed: only then is a crash loop a reason for a new volume.
+ * Maximum number of pods added at once. Voters are added in pairs, and each new pod receives the full state
+ * from the leader.
  */
-const USELESS_VOLUME: readonly (number | null)[] = [65, 74, 78]
+const MAX_PODS_PER_STEP = 2
+/** Container waiting reasons that a new volume would not fix. */
+const NON_VOLUME_FAILURES = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
+/**
+ * Exit codes of a replica whose disk or log is corrupt, whose volume was rolled back, or that was removed.
+ * Only with these codes does a crash loop justify a new volume.
+ */
+const BAD_VOLUME_EXIT_CODES: readonly (number | null)[] = [65, 74, 78]
 
-/** Nobody leads: nothing about members can be agreed on, and nothing is done that could make it worse. */
+/**
+ * Waits while there is no leader. Membership cannot change then, and any other step could make things worse.
+ */
 export const noLeader = (v: View): Verdict | null => {
   if (v.leader !== null) return null
   const reached = reachedVoters(v)
@@ -61,41 +66,42 @@ export const noLeader = (v: View): Verdict | null => {
 const newest = (v: View): MemberReport | null =>
   [...v.reports.values()].sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? null
 
-/** Voters as the newest answer has them, or as status last had them. */
+/** Returns the number of voters in the most up-to-date report, or else in the last status. */
 export const knownVoters = (v: View): number => {
-  const told = newest(v)?.members.filter((m) => m.voter).length ?? 0
-  return told > 0 ? told : (v.status.voters ?? 0)
+  const reported = newest(v)?.members.filter((m) => m.voter).length ?? 0
+  return reported > 0 ? reported : (v.status.voters ?? 0)
 }
 
 /**
- * Of those, how many answer the operator: learners make no majority, and an empty replica is nobody's voter.
+ * Returns the number of voters that respond to the operator. Learners and empty replicas do not count toward
+ * a quorum.
  */
 export const reachedVoters = (v: View): number => {
-  const told = newest(v)?.members.filter((m) => m.voter) ?? []
+  const reported = newest(v)?.members.filter((m) => m.voter) ?? []
   const ours = [...v.reports.values()].filter((r) => r.clusterID === v.clusterID && r.removed === '')
-  if (told.length === 0) return ours.length
-  return ours.filter((r) => told.some((m) => m.id === r.memberID)).length
+  if (reported.length === 0) return ours.length
+  return ours.filter((r) => reported.some((m) => m.id === r.memberID)).length
 }
 
-export const changeUnderWay = (v: View): Verdict | null =>
+export const changeInProgress = (v: View): Verdict | null =>
   v.leader?.report.changing === true
     ? wait('MembersChanging', 'a change of members is on its way through Raft', 500)
     : null
 
 /**
- * Its member was removed, and it knows, or the leader knows nothing of it for long: with that volume it can
- * only be refused.
+ * Replaces a replica that reports it was removed, or that has long been unknown to the leader. It could never
+ * rejoin with its current volume.
  */
-export const expelled = (v: View): Verdict | null => {
+export const replaceRemovedMember = (v: View): Verdict | null => {
   for (const [ordinal, r] of v.reports) {
     const pod = v.pods.get(ordinal)
-    if (pod === undefined || pod.deleting || ordinal >= aimedAt(v)) continue
+    if (pod === undefined || pod.deleting || ordinal >= desiredPodCount(v)) continue
     if (memberAt(v, ordinal)?.alive === true) continue
     const unknown = r.birthAwaits === '' && !v.members.some((m) => m.id === r.memberID)
     const forLong = !pod.ready && v.nowMs - pod.createdMs >= v.spec.replaceAfterSeconds * 1000
     if (r.removed === '' && !(unknown && forLong)) continue
     const why = r.removed === '' ? `no member ${r.memberID} is known` : r.removed
-    return replaced(
+    return replaceVerdict(
       v,
       ordinal,
       'RemovedMemberCameBack',
@@ -105,23 +111,25 @@ export const expelled = (v: View): Verdict | null => {
   return null
 }
 
-/** Silent for longer than the grace period, to the operator and to the leader alike. */
-export const lost = (v: View): Verdict | null => {
+/**
+ * Replaces a replica that has been unreachable from both the operator and the leader for longer than the
+ * grace period.
+ */
+export const replaceLostMember = (v: View): Verdict | null => {
   const graceMs = v.spec.replaceAfterSeconds * 1000
   for (const [ordinal, since] of [...v.silentSince].sort(([a], [b]) => a - b)) {
-    if (ordinal >= aimedAt(v)) continue
+    if (ordinal >= desiredPodCount(v)) continue
     const pod = v.pods.get(ordinal)
     const claim = v.claims.get(ordinal)
-    // A new pod gets the whole period again; one that is not there yet, or whose claim is new, has nothing to
-    // be replaced.
+    // A recreated pod gets the full grace period again. Skip pods that are missing or already being replaced.
     if (pod === undefined || (claim?.deleting === true && pod.deleting)) continue
     if (v.nowMs - Math.max(since, pod.createdMs) < graceMs) continue
-    // Never bound, so there is nothing on it: the pod waits for room, not for a volume.
+    // An unbound claim holds no data, so replacing it would not help.
     if (claim?.phase === 'Pending') continue
-    if (NOT_THE_DISK.test(pod.waiting) && !USELESS_VOLUME.includes(pod.exitCode)) continue
+    if (NON_VOLUME_FAILURES.test(pod.waiting) && !BAD_VOLUME_EXIT_CODES.includes(pod.exitCode)) continue
     const others = voters(v).filter((m) => m.ordinal !== ordinal)
     if (others.filter((m) => m.alive).length < majority(voters(v).length)) continue
-    return replaced(
+    return replaceVerdict(
       v,
       ordinal,
       'MemberLost',
@@ -131,7 +139,7 @@ export const lost = (v: View): Verdict | null => {
   return null
 }
 
-const replaced = (v: View, ordinal: number, reason: string, why: string): Verdict => ({
+const replaceVerdict = (v: View, ordinal: number, reason: string, why: string): Verdict => ({
   step: {
     kind: 'replace-member',
     ordinal,
@@ -145,8 +153,8 @@ const replaced = (v: View, ordinal: number, reason: string, why: string): Verdic
   message: `${why}: it is replaced in place, with an empty volume and as a new member`,
 })
 
-/** A newcomer takes a lost voter's place by itself; only what it waits for is told. */
-export const takingOver = (v: View): Verdict | null => {
+/** Waits while a new member catches up to replace a lost voter. The replicas make the swap themselves. */
+export const waitForReplacement = (v: View): Verdict | null => {
   const newcomer = v.members.find((m) => m.replaces !== '0' && m.alive)
   return newcomer === undefined
     ? null
@@ -157,43 +165,48 @@ export const takingOver = (v: View): Verdict | null => {
       )
 }
 
-/** Members of no pod that is aimed at, silent: left behind by hand or by a recovery. */
-export const ghosts = (v: View): Verdict | null => {
+/**
+ * Removes unreachable members that have no desired pod, such as those left by manual changes or a recovery.
+ */
+export const removeOrphanedMember = (v: View): Verdict | null => {
   const leader = v.leader!
-  const most = Math.max(aimedAt(v), v.seen.statefulSet?.replicas ?? 0)
-  const ghost = v.members.find((m) => !m.alive && (m.ordinal === null || m.ordinal >= most))
-  if (ghost === undefined || !bearable(v, ghost)) return null
-  return removed(
+  const limit = Math.max(desiredPodCount(v), v.seen.statefulSet?.replicas ?? 0)
+  const orphan = v.members.find((m) => !m.alive && (m.ordinal === null || m.ordinal >= limit))
+  if (orphan === undefined || !canRemove(v, orphan)) return null
+  return removeVerdict(
     leader,
-    ghost,
+    orphan,
     'GhostMember',
-    `${ghost.name} is a member, but no pod of it is wished for and it is silent`,
+    `${orphan.name} is a member, but no pod of it is wished for and it is silent`,
   )
 }
 
-/** Taking this one out leaves a majority alive. */
-const bearable = (v: View, m: Member): boolean =>
-  !m.voter || spare(voters(v).filter((o) => o.id !== m.id)) >= 0
+/** True if a majority of the remaining voters is alive after removing this member. */
+const canRemove = (v: View, m: Member): boolean =>
+  !m.voter || spareVoters(voters(v).filter((o) => o.id !== m.id)) >= 0
 
 /**
- * Soon looked at again: until its pod is out of the Services, clients ask a replica that may not answer any
- * more.
+ * Short requeue delay after a removal. Until the pod leaves the Services, clients are routed to a replica
+ * that may no longer respond.
  */
 const LEAVING_MS = 100
 const DRAIN_MS = 250
 
-const removed = (leader: Leader, m: Member, reason: string, why: string): Verdict => ({
+const removeVerdict = (leader: Leader, m: Member, reason: string, why: string): Verdict => ({
   step: { kind: 'remove-member', at: leader.pod, member: m.id, name: m.name },
   requeueMs: LEAVING_MS,
   reason,
   message: `${why}: it leaves the cluster`,
 })
 
-/** Odd, and as many as are aimed at: learners that have caught up vote, by twos; what is too many learns. */
-export const ballot = (v: View): Verdict | null => {
+/**
+ * Adjusts the voters to the desired odd number. Promotes learners that have caught up, or demotes excess
+ * voters.
+ */
+export const adjustVoters = (v: View): Verdict | null => {
   const leader = v.leader!
   const now = voters(v)
-  if (leavesFirst(v) !== null) return null
+  if (departingLeader(v) !== null) return null
   const ready = candidates(v)
   const target = Math.min(v.wishedVoters, oddUpTo(now.length + ready.length))
   if (target > now.length) {
@@ -204,18 +217,18 @@ export const ballot = (v: View): Verdict | null => {
       message: `${names(chosen)} caught up and ${chosen.length === 1 ? 'votes' : 'vote'} from now on: ${plural(target, 'voter')}`,
     }
   }
-  const most = Math.min(now.length, Math.max(v.wishedVoters, oddUpTo(target)))
-  if (most >= now.length) return null
-  const back = now
+  const limit = Math.min(now.length, Math.max(v.wishedVoters, oddUpTo(target)))
+  if (limit >= now.length) return null
+  const demoted = now
     .filter((m) => !m.leads)
     .sort((a, b) => Number(a.alive) - Number(b.alive) || rank(b) - rank(a))
-    .slice(0, now.length - most)
-  if (spare(now.filter((m) => !back.includes(m))) < 0)
-    return wait('QuorumAtRisk', `${names(back)} would learn only, but too few of the others are alive`)
+    .slice(0, now.length - limit)
+  if (spareVoters(now.filter((m) => !demoted.includes(m))) < 0)
+    return wait('QuorumAtRisk', `${names(demoted)} would learn only, but too few of the others are alive`)
   return {
-    step: { kind: 'demote', at: leader.pod, members: back.map((m) => m.id) },
+    step: { kind: 'demote', at: leader.pod, members: demoted.map((m) => m.id) },
     reason: 'LettingLearn',
-    message: `${names(back)} ${back.length === 1 ? 'learns' : 'learn'} only from now on: ${plural(most, 'voter')}`,
+    message: `${names(demoted)} ${demoted.length === 1 ? 'learns' : 'learn'} only from now on: ${plural(limit, 'voter')}`,
   }
 }
 
@@ -229,8 +242,8 @@ const candidates = (v: View): Member[] =>
 
 export const grow = (v: View): Verdict | null => {
   const { statefulSet } = v.seen
-  const aimed = aimedAt(v)
-  if (statefulSet === null || statefulSet.replicas >= aimed) return null
+  const targetSize = desiredPodCount(v)
+  if (statefulSet === null || statefulSet.replicas >= targetSize) return null
   const n = statefulSet.replicas
   const behind = Array.from({ length: n }, (_, i) => i).filter((i) => memberAt(v, i)?.caughtUp !== true)
   if (behind.length > 0)
@@ -239,24 +252,25 @@ export const grow = (v: View): Verdict | null => {
       `${behind.map((i) => podOf(v, i)).join(', ')} to catch up before more replicas come`,
       500,
     )
-  // A member that joined while its pod was already on its way out comes back with what it has.
+  // A leftover claim is reused only if its member is still in the cluster, which happens if it joined while
+  // its pod was terminating.
   const used = v.claims.has(n) && memberAt(v, n) === null
-  if (used) return emptied(v, n)
-  const to = Math.min(aimed, n + GROW_AT_ONCE)
-  // A used volume further up waits for its own turn.
+  if (used) return deleteUsedClaim(v, n)
+  const to = Math.min(targetSize, n + MAX_PODS_PER_STEP)
+  // If the next ordinal has a leftover claim, handle it in a later reconcile.
   const until = v.claims.has(n + 1) ? n + 1 : to
   return {
     step: resize(v, until, surging(v) && n >= v.wish.replicas ? 'surge' : 'grow'),
     reason: 'Growing',
-    message: `${plural(until - n, 'replica')} more, ${until} of ${aimed}: learners first`,
+    message: `${plural(until - n, 'replica')} more, ${until} of ${targetSize}: learners first`,
   }
 }
 
-/** A volume with the data of a removed member would be refused for ever. */
-const emptied = (v: View, ordinal: number): Verdict => {
+/** Deletes a leftover claim. A replica with the data of a removed member could never join. */
+const deleteUsedClaim = (v: View, ordinal: number): Verdict => {
   const claim = v.claims.get(ordinal)!
   if (claim.deleting) return wait('Growing', `the used volume of ${podOf(v, ordinal)} is being deleted`, 500)
-  // Until it has stopped it may still join.
+  // Until the pod has stopped, it may still join.
   if (v.pods.has(ordinal))
     return wait('Growing', `${podOf(v, ordinal)} still to stop before its used volume is deleted`, 500)
   return {
@@ -267,9 +281,10 @@ const emptied = (v: View, ordinal: number): Verdict => {
 }
 
 /**
- * Before a replica is removed, while it still answers: a removed one is asked in vain until balancers notice.
+ * Drains a replica before its removal. Otherwise its clients would get no response until the load balancers
+ * notice.
  */
-const outOfServices = (v: View, m: Member, ordinal: number): Verdict | null => {
+const drainBeforeRemoval = (v: View, m: Member, ordinal: number): Verdict | null => {
   const [report, pod] = [v.reports.get(ordinal), v.pods.get(ordinal)]
   if (m.leads || report === undefined || pod === undefined || pod.deleting || !pod.ready) return null
   if (report.draining) return wait('Shrinking', `${pod.name} is to go, and is leaving its Services`, DRAIN_MS)
@@ -281,11 +296,11 @@ const outOfServices = (v: View, m: Member, ordinal: number): Verdict | null => {
   }
 }
 
-/** Drained for a shrinking that is not wished any more: it serves again. */
-export const backInServices = (v: View): Verdict | null => {
+/** Undoes the drain of a replica whose scale-down was canceled. */
+export const undoDrain = (v: View): Verdict | null => {
   for (const [ordinal, report] of v.reports) {
     const pod = v.pods.get(ordinal)
-    if (!report.draining || ordinal >= aimedAt(v) || pod === undefined || pod.deleting) continue
+    if (!report.draining || ordinal >= desiredPodCount(v) || pod === undefined || pod.deleting) continue
     return {
       step: { kind: 'drain', at: pod.name, undo: true },
       reason: 'Serving',
@@ -295,22 +310,24 @@ export const backInServices = (v: View): Verdict | null => {
   return null
 }
 
-/** The leader, where its pod is to go: leadership moves first. null: it may stay. */
-const leavesFirst = (v: View): Leader | null =>
-  v.leader !== null && v.leader.ordinal >= aimedAt(v) && voters(v).length > 1 ? v.leader : null
+/**
+ * Returns the leader if its pod will be removed and leadership must be transferred first, or null otherwise.
+ */
+const departingLeader = (v: View): Leader | null =>
+  v.leader !== null && v.leader.ordinal >= desiredPodCount(v) && voters(v).length > 1 ? v.leader : null
 
 /**
- * Leadership off the highest ordinal, its Raft ID removed, that verified, then one pod less; the volume comes
- * last.
+ * Scales down by one replica: transfers leadership if needed, drains the highest ordinal, removes its Raft
+ * member, and then shrinks the StatefulSet. The volume is handled afterwards.
  */
 export const shrink = (v: View): Verdict | null => {
   const { statefulSet } = v.seen
-  const aimed = aimedAt(v)
-  if (statefulSet === null || statefulSet.replicas <= aimed) return null
+  const targetSize = desiredPodCount(v)
+  if (statefulSet === null || statefulSet.replicas <= targetSize) return null
   const leader = v.leader!
   const top = statefulSet.replicas - 1
-  if (leavesFirst(v) !== null) {
-    const to = heir(v, (_, ordinal) => ordinal < aimed)
+  if (departingLeader(v) !== null) {
+    const to = transferTarget(v, (_, ordinal) => ordinal < targetSize)
     if (to === null)
       return wait('Shrinking', `${leader.pod} leads and is to go, but no other voter can lead yet`)
     return {
@@ -331,14 +348,14 @@ export const shrink = (v: View): Verdict | null => {
       'Shrinking',
       `${leader.pod} is the only voter and is to go, but no other replica has caught up`,
     )
-  if (!member.leads && !bearable(v, member))
+  if (!member.leads && !canRemove(v, member))
     return wait('QuorumAtRisk', `${member.name} is to go, but too few of the other voters are alive`)
-  const drain = outOfServices(v, member, top)
+  const drain = drainBeforeRemoval(v, member, top)
   if (drain !== null) return drain
-  return removed(
+  return removeVerdict(
     leader,
     member,
     'Shrinking',
-    `${plural(aimed, 'replica')} wished for, and ${member.name} is the highest`,
+    `${plural(targetSize, 'replica')} wished for, and ${member.name} is the highest`,
   )
 }

@@ -1,38 +1,38 @@
-// Multicast: whether it can work where the cluster is, and how it stands. What cannot work is not begun, with
-// a sentence that says why; all else of the specification is carried out, and a cluster that has its sidecars
-// keeps them whatever becomes of the nodes. Refuses: to take a replica down for a network that its successor
-// would not get.
+// Decides whether multicast can be enabled, and computes the MulticastReady condition. If it cannot work, it
+// is not rolled out, the condition explains why, and the rest of the spec still applies. This avoids
+// replacing a pod with one that cannot be scheduled. A cluster that already has sidecars keeps them when
+// nodes change.
 
-import type { MulticastSeen, Observed } from '../model/facts.ts'
-import { type Settled, settle } from '../model/settle.ts'
+import type { Observed, ObservedMulticast } from '../model/facts.ts'
+import { type ResolvedSpec, withDefaults } from '../model/settle.ts'
 import type { Condition } from '../model/types.ts'
-import { FIRST, lacks } from '../model/versions.ts'
+import { FIRST_VERSION_WITH, lacksFeature } from '../model/versions.ts'
 import type { View } from './view.ts'
 
-type Said = Pick<Condition, 'status' | 'reason' | 'message'>
+type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 type Refusal = { readonly reason: string; readonly message: string }
 
-/** What is looked at before anything is decided. */
-type Seen = Pick<Observed, 'resource' | 'statefulSet' | 'multicast' | 'version'>
+/** The parts of the observed state that the decision depends on. */
+type DecisionInput = Pick<Observed, 'resource' | 'statefulSet' | 'multicast' | 'version'>
 
 /**
- * Whether pods have the sidecar. Once they do, they keep it as long as it is wished for and their image has
+ * True if pods get the sidecar. Once enabled, it stays as long as the spec requests it and the image supports
  * it.
  */
-export const multicastDecided = (seen: Seen): boolean => {
+export const decideMulticast = (seen: DecisionInput): boolean => {
   if (seen.multicast === null) return false
   const refused = refusal(seen, seen.multicast)
   return refused === null || (seen.statefulSet?.multicast === true && refused.reason !== 'VersionLacksIt')
 }
 
-/** Why it cannot work; null: nothing is known to be in the way. */
-const refusal = (seen: Seen, around: MulticastSeen): Refusal | null => {
-  const spec = settle(seen.resource.spec, seen.version)
-  const { nodes, holders, rival, podSecurity } = around
-  if (lacks('multicast', spec.image.tag, seen.version))
+/** Returns why multicast cannot work, or null if no obstacle is known. */
+const refusal = (seen: DecisionInput, environment: ObservedMulticast): Refusal | null => {
+  const spec = withDefaults(seen.resource.spec, seen.version)
+  const { nodes, holders, rival, podSecurity } = environment
+  if (lacksFeature('multicast', spec.image.tag, seen.version))
     return {
       reason: 'VersionLacksIt',
-      message: `${spec.image.tag} has no multicast sidecar, ${FIRST.multicast.join('.')} is the first version that has one`,
+      message: `${spec.image.tag} has no multicast sidecar, ${FIRST_VERSION_WITH.multicast.join('.')} is the first version that has one`,
     }
   if (podSecurity === 'baseline' || podSecurity === 'restricted')
     return {
@@ -56,36 +56,49 @@ const refusal = (seen: Seen, around: MulticastSeen): Refusal | null => {
   }
 }
 
-const nodesNeeded = (spec: Settled, size: number): number =>
+const nodesNeeded = (spec: ResolvedSpec, size: number): number =>
   Math.max(size, spec.autoscaling?.min ?? spec.replicas) + (spec.rollout.surge ? 1 : 0)
 
 /**
- * The most replicas that there is a node for; Infinity: not known, or no matter. Those that are there stay.
+ * Returns the maximum number of replicas that the eligible nodes can hold, and at least the current size.
+ * Returns Infinity if it is unknown or multicast is off.
  */
-export const mostReplicas = (seen: Seen, spec: Settled): number => {
+export const maxSchedulableReplicas = (seen: DecisionInput, spec: ResolvedSpec): number => {
   const nodes = seen.multicast?.nodes ?? null
   if (nodes === null || seen.statefulSet?.multicast !== true) return Number.POSITIVE_INFINITY
   return Math.max(seen.statefulSet.size, nodes - (spec.rollout.surge ? 1 : 0))
 }
 
-const said = (status: Said['status'], reason: string, message: string): Said => ({ status, reason, message })
+const condition = (status: ConditionState['status'], reason: string, message: string): ConditionState => ({
+  status,
+  reason,
+  message,
+})
 
-/** How it stands; only the sidecar beside the leader answers. null: nobody asks for it. */
-export const multicastReady = (v: View): Said | null => {
-  const { multicast: around, statefulSet } = v.seen
-  if (around === null) return null
-  const refused = refusal(v.seen, around)
-  // A cluster that has its sidecars keeps them, also beside an older one that was given the same group later.
+/**
+ * Returns the MulticastReady condition, or null if multicast is disabled. Only the leader's sidecar responds
+ * to requests.
+ */
+export const multicastReady = (v: View): ConditionState | null => {
+  const { multicast: environment, statefulSet } = v.seen
+  if (environment === null) return null
+  const refused = refusal(v.seen, environment)
+  // Report a group conflict even if this cluster keeps its sidecars, as it does when an older cluster
+  // switches to the same group.
   if (refused !== null && (!v.decided.multicast || refused.reason === 'GroupTaken'))
-    return said('False', refused.reason, refused.message)
-  if (v.pods.size === 0) return said('Unknown', 'Stopped', 'no replica runs')
-  const has = new Map(around.sidecars.map((s) => [s.ordinal, s.fault]))
+    return condition('False', refused.reason, refused.message)
+  if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replica runs')
+  const has = new Map(environment.sidecars.map((s) => [s.ordinal, s.fault]))
   if (statefulSet?.multicast !== true || has.size < v.pods.size)
-    return said('Unknown', 'RollingOut', `${has.size} of ${v.pods.size} replicas have their sidecar`)
-  if (v.leader === null) return said('Unknown', 'NoLeader', 'only the sidecar of a leader answers')
+    return condition('Unknown', 'RollingOut', `${has.size} of ${v.pods.size} replicas have their sidecar`)
+  if (v.leader === null) return condition('Unknown', 'NoLeader', 'only the sidecar of a leader answers')
   const { group } = v.spec.multicast
-  const fault = has.get(v.leader.ordinal) ?? ''
-  if (fault !== '')
-    return said('False', 'SidecarFails', `${v.leader.pod} leads, and its sidecar does not listen: ${fault}`)
-  return said('True', 'Listening', `the leader answers on ${group}`)
+  const error = has.get(v.leader.ordinal) ?? ''
+  if (error !== '')
+    return condition(
+      'False',
+      'SidecarFails',
+      `${v.leader.pod} leads, and its sidecar does not listen: ${error}`,
+    )
+  return condition('True', 'Listening', `the leader answers on ${group}`)
 }

@@ -1,5 +1,5 @@
-// The plan, case by case: testdata/plan/*.txt. `plan` begins anew; `again after=5s` goes on with the status
-// that came out of the pass before, and with only those lines changed that it names.
+// Runs the data-driven planner cases in testdata/plan/*.txt. `plan` starts from a fresh state. `again
+// after=5s` advances the clock, keeps the previous status and overrides only the lines that it lists.
 
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,13 +18,13 @@ for (const file of readdirSync(FOLDER).filter((f) => f.endsWith('.txt')))
     let nowMs = BEGIN_MS
     let status: TrackerClusterStatus | null = null
     await runCases(join(FOLDER, file), (c) => {
-      const said = c.input === '' ? new Map<string, string>() : linesOf(c.input)
+      const input = c.input === '' ? new Map<string, string>() : linesOf(c.input)
       if (c.command === 'plan') {
-        lines = said
+        lines = input
         nowMs = BEGIN_MS
         status = null
       } else if (c.command === 'again') {
-        lines = new Map([...lines, ...said])
+        lines = new Map([...lines, ...input])
         nowMs += durationMs(c.options.get('after') ?? '1s') ?? 0
       } else throw new Error(`${c.place}: no command ${c.command}`)
       const out = plan(observedOf(lines, nowMs, status), nowMs)

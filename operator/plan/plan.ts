@@ -1,93 +1,96 @@
-// What the operator will ever do, in which order: a list of named checks; the first that has something to say
-// wins, and it says one step, or what is waited for. Refuses: two steps in a pass, clocks of its own, and
-// Kubernetes objects. Whatever is decided here is safe to decide again.
+// The planner: a pure function from the observed state and the time to at most one step. It runs an ordered
+// list of checks, and the first that returns a verdict decides the step or the reason to wait. Every decision
+// is safe to repeat.
 
 import { counted } from '@skep/wire/words.ts'
 import type { Observed } from '../model/facts.ts'
 import type { Plan, PlanEvent } from '../model/steps.ts'
 import type { Condition, LastStep } from '../model/types.ts'
 import { epochMs, fingerprint, rfc3339 } from '../model/units.ts'
-import { certificateAwaited } from './certificates.ts'
+import { waitForCertificate } from './certificates.ts'
 import { conditionsOf, statusOf } from './conditions.ts'
 import { keyMissing, rotating, rotation } from './keys.ts'
 import * as life from './life.ts'
 import * as membership from './membership.ts'
-import { recoveryBegins, recoveryGoesOn } from './recovery.ts'
+import { continueRecovery, startRecovery } from './recovery.ts'
 import { cannotStart, rollout, skew } from './rollout.ts'
-import { LOOK_MS, leftoverServices, standIns } from './stand-ins.ts'
-import { aimedAt, memberAt, podOf, type Verdict, type View, viewOf, wait } from './view.ts'
+import { FAILOVER_POLL_MS, leftoverServices, serviceFailover } from './stand-ins.ts'
+import { desiredPodCount, memberAt, podOf, type Verdict, type View, viewOf, wait } from './view.ts'
 
 export type Check = { readonly name: string; readonly find: (v: View) => Verdict | null }
 
-/** In this order. Below "leader" there is one whose word about members counts. */
+/**
+ * The checks in priority order. Those after "leader" can assume that there is a leader with an authoritative
+ * member list.
+ */
 const CHECKS: readonly Check[] = [
   { name: 'cache', find: life.staleCache },
   { name: 'deletion', find: life.beingDeleted },
   { name: 'paused', find: life.paused },
-  { name: 'specification', find: life.atFault },
+  { name: 'specification', find: life.invalidSpec },
   { name: 'version skew', find: skew },
   { name: 'finalizer', find: life.finalizer },
   { name: 'network key', find: keyMissing },
-  { name: 'stand-ins', find: standIns },
+  { name: 'stand-ins', find: serviceFailover },
   { name: 'objects', find: life.objectsDiffer },
-  { name: 'certificates', find: certificateAwaited },
+  { name: 'certificates', find: waitForCertificate },
   { name: 'addresses', find: leftoverServices },
   { name: 'foreign cluster', find: life.foreignCluster },
-  { name: 'recovery', find: recoveryGoesOn },
-  { name: 'sleep', find: life.sleepAndWake },
+  { name: 'recovery', find: continueRecovery },
+  { name: 'sleep', find: life.hibernation },
   { name: 'cannot start', find: cannotStart },
-  { name: 'recovery asked for', find: recoveryBegins },
-  { name: 'birth', find: life.birth },
+  { name: 'recovery asked for', find: startRecovery },
+  { name: 'birth', find: life.bootstrap },
   { name: 'leader', find: membership.noLeader },
-  { name: 'change under way', find: membership.changeUnderWay },
-  { name: 'expelled', find: membership.expelled },
-  { name: 'taking over', find: membership.takingOver },
-  { name: 'lost', find: membership.lost },
-  { name: 'ghosts', find: membership.ghosts },
-  { name: 'ballot', find: membership.ballot },
+  { name: 'change under way', find: membership.changeInProgress },
+  { name: 'expelled', find: membership.replaceRemovedMember },
+  { name: 'taking over', find: membership.waitForReplacement },
+  { name: 'lost', find: membership.replaceLostMember },
+  { name: 'ghosts', find: membership.removeOrphanedMember },
+  { name: 'ballot', find: membership.adjustVoters },
   { name: 'grow', find: membership.grow },
   { name: 'shrink', find: membership.shrink },
-  { name: 'drained', find: membership.backInServices },
+  { name: 'drained', find: membership.undoDrain },
   { name: 'key rotation', find: rotation },
   { name: 'rollout', find: rollout },
-  { name: 'volumes', find: (v) => life.leftoverClaims(v) ?? life.smallClaims(v) },
-  { name: 'on its way', find: (v) => onItsWay(v) },
+  { name: 'volumes', find: (v) => life.leftoverClaims(v) ?? life.expandClaims(v) },
+  { name: 'on its way', find: (v) => waitForProgress(v) },
 ]
 
-/** Until a step repeated without effect is taken again, milliseconds: twice this, four times, ... */
-const REPEAT_MS = 1000
-const REPEAT_MOST_MS = 300_000
-/** Taken so long ago, a step counts as new, milliseconds. */
-const FORGOTTEN_MS = 600_000
+/** Base delay before retrying a step that had no effect. It doubles with each repetition. */
+const INITIAL_BACKOFF_MS = 1000
+const MAX_BACKOFF_MS = 300_000
+/** A step last taken longer ago than this no longer counts as a repetition. */
+const BACKOFF_RESET_MS = 600_000
 const AFTER_STEP_MS = 1000
 const WAITING_MS = 2000
 const SETTLED_MS = 10_000
 
-/** The next step for a cluster. `nowMs`: since the epoch. */
+/** Returns the plan for a cluster. `nowMs` is in milliseconds since the epoch. */
 export const plan = (seen: Observed, nowMs: number): Plan => {
   const v = viewOf(seen, nowMs)
   const found = firstOf(v)
   const settled = found === null
   const verdict = found ?? wait('Settled', 'all is as the specification asks', SETTLED_MS)
-  const held = repetition(v, verdict)
+  const backoff = repetition(v, verdict)
   const conditions = conditionsOf(
     v,
     verdict,
     settled,
-    verdict.step.kind === 'none' ? 0 : (held.last?.count ?? 0),
+    verdict.step.kind === 'none' ? 0 : (backoff.last?.count ?? 0),
   )
   const status = statusOf(v, verdict, settled, conditions)
-  const watched = v.decided.targets.length > 0 ? LOOK_MS : Number.POSITIVE_INFINITY
+  const watched = v.decided.targets.length > 0 ? FAILOVER_POLL_MS : Number.POSITIVE_INFINITY
   const due = Math.min(watched, Math.max(100, v.wish.dueMs))
-  const usual = verdict.requeueMs ?? (verdict.step.kind === 'none' ? WAITING_MS : AFTER_STEP_MS)
+  const defaultDelayMs = verdict.requeueMs ?? (verdict.step.kind === 'none' ? WAITING_MS : AFTER_STEP_MS)
   return {
-    step: held.forMs > 0 ? { kind: 'none' } : verdict.step,
+    step: backoff.forMs > 0 ? { kind: 'none' } : verdict.step,
     reason: verdict.reason,
     message: verdict.message,
     conditions,
-    events: eventsOf(v, verdict, held.forMs > 0 || (held.last?.count ?? 1) > 1, conditions),
-    requeueAfterMs: Math.min(held.forMs > 0 ? held.forMs : usual, due),
-    status: held.last === null ? status : { ...status, lastStep: held.last },
+    events: eventsOf(v, verdict, backoff.forMs > 0 || (backoff.last?.count ?? 1) > 1, conditions),
+    requeueAfterMs: Math.min(backoff.forMs > 0 ? backoff.forMs : defaultDelayMs, due),
+    status: backoff.last === null ? status : { ...status, lastStep: backoff.last },
   }
 }
 
@@ -99,12 +102,12 @@ const firstOf = (v: View): Verdict | null => {
   return null
 }
 
-/** Nothing to do but to wait for pods, members and keys. */
-const onItsWay = (v: View): Verdict | null => {
+/** Waits for pods, members or a key rotation when there is no step to take. */
+const waitForProgress = (v: View): Verdict | null => {
   if (v.seen.statefulSet?.revision === '')
     return wait('RollingOut', 'the StatefulSet’s controller has not looked at the newest template yet', 500)
-  for (let i = 0; i < aimedAt(v); i++) {
-    const why = life.startText(v, i)
+  for (let i = 0; i < desiredPodCount(v); i++) {
+    const why = life.podStartProblem(v, i)
     if (why !== null) return wait('Starting', why)
     const member = memberAt(v, i)
     if (v.pods.get(i)?.ready === true && member?.caughtUp === true) continue
@@ -122,11 +125,11 @@ const onItsWay = (v: View): Verdict | null => {
 
 type Repetition = { readonly forMs: number; readonly last: LastStep | null }
 
-/** The same step for the same sight: not again before its time, which doubles. */
+/** Applies exponential backoff if the same step is chosen again for the same observed state. */
 const repetition = (v: View, verdict: Verdict): Repetition => {
   const before = v.status.lastStep ?? null
   if (verdict.step.kind === 'none') return { forMs: 0, last: before }
-  const print = fingerprint(JSON.stringify([verdict.step, sight(v)]))
+  const print = fingerprint(JSON.stringify([verdict.step, stableState(v)]))
   const { reason, message } = verdict
   const fresh = {
     kind: verdict.step.kind,
@@ -137,16 +140,19 @@ const repetition = (v: View, verdict: Verdict): Repetition => {
     at: rfc3339(v.nowMs),
   }
   const agoMs = v.nowMs - epochMs(before?.at)
-  if (before === null || before.fingerprint !== print || agoMs > FORGOTTEN_MS)
+  if (before === null || before.fingerprint !== print || agoMs > BACKOFF_RESET_MS)
     return { forMs: 0, last: fresh }
-  const delay = Math.min(REPEAT_MOST_MS, REPEAT_MS * 2 ** Math.min(before.count, 20))
+  const delay = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(before.count, 20))
   const dueMs = delay - agoMs
   if (dueMs > 0) return { forMs: dueMs, last: before }
   return { forMs: 0, last: { ...fresh, count: before.count + 1 } }
 }
 
-/** What a step is chosen by, without what changes all the time. */
-const sight = (v: View): unknown => [
+/**
+ * Returns the parts of the observed state that identify a repetition. Constantly changing values are
+ * excluded.
+ */
+const stableState = (v: View): unknown => [
   v.seen.resource.metadata.generation,
   v.seen.statefulSet,
   v.seen.config,
@@ -180,8 +186,8 @@ const eventsOf = (
   for (const c of conditions) {
     const before = v.status.conditions?.find((b) => b.type === c.type)
     const bad = c.status === (GOOD_WHEN_TRUE.test(c.type) ? 'False' : 'True')
-    const told = before?.status === c.status && before.reason === c.reason
-    if (c.type === 'Progressing' || told) continue
+    const unchanged = before?.status === c.status && before.reason === c.reason
+    if (c.type === 'Progressing' || unchanged) continue
     if (bad && !(c.type === 'Ready' && /^(Birth|Forming)$/.test(c.reason)))
       events.push({ type: 'Warning', reason: c.reason, message: `${c.type} is ${c.status}: ${c.message}` })
     else if (/Ready$/.test(c.type) && c.status === 'True' && before?.status !== 'True')

@@ -1,53 +1,56 @@
-// A cluster that lost its majority for good goes on from one survivor, when a person has written out what may
-// be lost by it. All stop, the survivor's log is rewritten to a cluster of one, the other volumes go, all
-// start and join. Refuses: to begin by itself, with other words than those, for another cluster, or while
-// there is a majority.
+// Recovers a cluster that has permanently lost its quorum from one surviving replica. All pods stop, the
+// survivor's log is rewritten as a single-member cluster, the other volumes are deleted, and all pods start
+// and rejoin. Recovery can lose data, so it starts only if a user sets the annotation with the cluster ID and
+// the exact confirmation text, and only while there is no quorum.
 
-import { ANNOTATIONS, RECOVER_WORDS } from '../model/labels.ts'
+import { ANNOTATIONS, RECOVER_CONFIRMATION } from '../model/labels.ts'
 import type { Recovery } from '../model/types.ts'
 import { majority } from '../model/units.ts'
 import { knownVoters, reachedVoters } from './membership.ts'
 import { cannotStart } from './rollout.ts'
 import { plural, podOf, readyPods, resize, type Verdict, type View, wait } from './view.ts'
 
-/** How long the lost ones must have been silent, milliseconds. */
+/** How long the lost replicas must have been unreachable. */
 const SILENT_MS = 30_000
 
 const recovering = (r: Recovery | undefined): r is Recovery =>
   r !== undefined && r.phase !== 'Done' && r.phase !== 'Refused'
 
-export const recoveryGoesOn = (v: View): Verdict | null => {
+export const continueRecovery = (v: View): Verdict | null => {
   const r = v.status.recovery
-  return recovering(r) ? goOn(v, r) : null
+  return recovering(r) ? advance(v, r) : null
 }
 
-/** Asked only when all pods are there that can be: one of them may be the one with the data. */
-export const recoveryBegins = (v: View): Verdict | null => {
-  const said = v.seen.resource.metadata.annotations?.[ANNOTATIONS.recover]
-  if (said === undefined || v.clusterID === null) return null
-  return begin(v, said)
+/**
+ * Starts a recovery if the annotation is set. This runs after the checks that start pods, because any pod may
+ * hold the best log.
+ */
+export const startRecovery = (v: View): Verdict | null => {
+  const annotation = v.seen.resource.metadata.annotations?.[ANNOTATIONS.recover]
+  if (annotation === undefined || v.clusterID === null) return null
+  return begin(v, annotation)
 }
 
-const begin = (v: View, said: string): Verdict | null => {
+const begin = (v: View, annotation: string): Verdict | null => {
   if (v.leader !== null)
     return {
-      step: { kind: 'clear-recover', value: said },
+      step: { kind: 'clear-recover', value: annotation },
       reason: 'RecoverNotNeeded',
       message: `${v.leader.pod} leads: nothing has to be recovered, and the annotation ${ANNOTATIONS.recover} is taken away`,
     }
   const known = knownVoters(v)
   if (known > 0 && reachedVoters(v) >= majority(known)) return null
-  if (said !== `${v.clusterID} ${RECOVER_WORDS}`)
+  if (annotation !== `${v.clusterID} ${RECOVER_CONFIRMATION}`)
     return refused(
       v,
-      said,
-      `the annotation ${ANNOTATIONS.recover} must be exactly "${v.clusterID} ${RECOVER_WORDS}"`,
+      annotation,
+      `the annotation ${ANNOTATIONS.recover} must be exactly "${v.clusterID} ${RECOVER_CONFIRMATION}"`,
     )
-  // Ready means that it has been able to answer within seconds: somebody leads, though not in our sight.
+  // A ready replica had a leader within the last seconds, even if the operator cannot reach that leader.
   if (readyPods(v) > 0)
     return wait('CannotAsk', 'a replica is ready, so there is a majority: nothing is recovered')
-  const hasty = [...v.silentSince.values()].some((since) => v.nowMs - since < SILENT_MS)
-  if (hasty)
+  const tooEarly = [...v.silentSince.values()].some((since) => v.nowMs - since < SILENT_MS)
+  if (tooEarly)
     return wait(
       'Recovering',
       `replicas are taken for lost after ${SILENT_MS / 1000} seconds of silence`,
@@ -57,7 +60,7 @@ const begin = (v: View, said: string): Verdict | null => {
   if (survivor === null)
     return refused(
       v,
-      said,
+      annotation,
       'no replica that can be asked has any data: start one that does, or delete this resource and its claims and create it again',
     )
   const stale = v.seen.jobs.find((j) => j.purpose === 'recover')
@@ -70,7 +73,7 @@ const begin = (v: View, said: string): Verdict | null => {
   return record(
     {
       phase: 'Stopping',
-      accepted: said,
+      accepted: annotation,
       survivor,
       size: v.seen.statefulSet?.size ?? survivor + 1,
       message: '',
@@ -79,16 +82,16 @@ const begin = (v: View, said: string): Verdict | null => {
   )
 }
 
-/** Whose log is known to be committed furthest; then of the newest term; then the longest. */
+/** Chooses the survivor: highest commit index, then highest term, then longest log. */
 const survivorOf = (v: View): number | null => {
-  const able = [...v.reports].filter(
+  const candidates = [...v.reports].filter(
     ([, r]) => r.clusterID === v.clusterID && r.removed === '' && r.birthAwaits === '',
   )
-  able.sort(
+  candidates.sort(
     ([i, a], [j, b]) =>
       b.commitIndex - a.commitIndex || b.term - a.term || b.lastIndex - a.lastIndex || i - j,
   )
-  return able[0]?.[0] ?? null
+  return candidates[0]?.[0] ?? null
 }
 
 const refused = (v: View, accepted: string, message: string): Verdict => {
@@ -103,7 +106,7 @@ const record = (r: Recovery, message: string): Verdict => ({
   recovery: { ...r, message },
 })
 
-const goOn = (v: View, r: Recovery): Verdict => {
+const advance = (v: View, r: Recovery): Verdict => {
   const survivor = r.survivor ?? 0
   switch (r.phase) {
     case 'Stopping':
@@ -122,8 +125,8 @@ const goOn = (v: View, r: Recovery): Verdict => {
 const stopping = (v: View, r: Recovery, survivor: number): Verdict => {
   if ((v.seen.statefulSet?.replicas ?? 0) > 0)
     return { step: resize(v, 0, 'recover'), reason: 'Recovering', message: 'all replicas stop' }
-  // The survivor's own pod is never forced: its process would go on writing. The others are given up by the
-  // words accepted.
+  // Never force-delete the survivor's pod, because its process could keep writing. The user has accepted the
+  // loss of the others.
   const stuck = [...v.pods.values()].find(
     (p) => p.deleting && p.ordinal !== survivor && !v.reports.has(p.ordinal),
   )
@@ -185,12 +188,12 @@ const starting = (v: View, r: Recovery): Verdict => {
       reason: 'Recovering',
       message: `${plural(r.size, 'replica')} start again`,
     }
-  // A template that cannot start may have been mended meanwhile.
+  // Replace pods that cannot start, in case the template has been fixed since.
   if (v.leader === null) return cannotStart(v) ?? wait('Recovering', 'the survivor is to lead', 1000)
-  const said = v.seen.resource.metadata.annotations?.[ANNOTATIONS.recover]
-  if (said !== undefined)
+  const annotation = v.seen.resource.metadata.annotations?.[ANNOTATIONS.recover]
+  if (annotation !== undefined)
     return {
-      step: { kind: 'clear-recover', value: said },
+      step: { kind: 'clear-recover', value: annotation },
       reason: 'Recovering',
       message: `${v.leader.pod} leads; the annotation ${ANNOTATIONS.recover} has been carried out`,
     }

@@ -1,28 +1,35 @@
-// Which pod is replaced next when the template or the version differs: what does not run first, learners,
-// followers, the leader last and after a transfer. Refuses: to take a pod down while any voter lacks entries,
-// is silent or is new, and versions that are too far apart.
+// Rolling update order: pods that are not running first, then learners, then followers, and the leader last
+// after a leadership transfer. A running pod is not replaced while any member is lagging, unreachable or
+// newly started. Also checks version skew.
 
-import type { PodSeen } from '../model/facts.ts'
+import type { ObservedPod } from '../model/facts.ts'
 import { ANNOTATIONS } from '../model/labels.ts'
-import { aimedAt, heir, memberAt, podOf, spare, type Verdict, type View, voters, wait } from './view.ts'
+import {
+  desiredPodCount,
+  memberAt,
+  podOf,
+  spareVoters,
+  transferTarget,
+  type Verdict,
+  type View,
+  voters,
+  wait,
+} from './view.ts'
 
-/** Reasons for which the container has no process: nothing is lost when such a pod goes. */
+/** Waiting reasons in which the container has no process, so deleting the pod loses nothing. */
 const NO_PROCESS = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
 
-/**
- * A pod of an older template that has been silent for so long is replaced before those that serve,
- * milliseconds.
- */
+/** An unreachable pod with an outdated template is replaced ahead of the healthy ones once it is this old. */
 const STUCK_AFTER_MS = 60_000
 
-const outdated = (v: View): PodSeen[] => {
+const outdated = (v: View): ObservedPod[] => {
   const revision = v.seen.statefulSet?.revision ?? ''
   return revision === '' ? [] : [...v.pods.values()].filter((p) => p.revision !== revision)
 }
 
 /**
- * A pod of an older template that cannot even start would block the template that mends it; leader or not,
- * its volume stays.
+ * Recreates an outdated pod that cannot start, which would otherwise block the template that fixes it. This
+ * needs no leader and keeps the volume.
  */
 export const cannotStart = (v: View): Verdict | null => {
   const pod = outdated(v).find(
@@ -37,20 +44,20 @@ export const cannotStart = (v: View): Verdict | null => {
 }
 
 export const rollout = (v: View): Verdict | null => {
-  const old = outdated(v).filter((p) => p.ordinal < aimedAt(v))
+  const old = outdated(v).filter((p) => p.ordinal < desiredPodCount(v))
   if (old.length === 0) return null
   const stuck = old.find(
     (p) => !p.ready && !p.deleting && memberAt(v, p.ordinal)?.alive !== true && aged(v, p),
   )
   if (stuck !== undefined) return replace(stuck, old.length, 'silent')
-  const blocked = unsettled(v)
+  const blocked = rolloutBlocker(v)
   if (blocked !== null) return wait('RollingOut', `${blocked}; ${old.length} still to be replaced`, 500)
   const leader = v.leader!
   const next = old
     .filter((p) => p.ordinal !== leader.ordinal)
     .sort((a, b) => votes(v, a) - votes(v, b) || b.ordinal - a.ordinal)[0]
   if (next !== undefined) return replace(next, old.length, votes(v, next) === 0 ? 'learner' : 'follower')
-  const to = heir(v, () => true)
+  const to = transferTarget(v, () => true)
   if (to !== null)
     return {
       step: { kind: 'transfer', at: leader.pod, to: to.id, name: to.name },
@@ -62,20 +69,20 @@ export const rollout = (v: View): Verdict | null => {
   return replace(old[0]!, 1, 'only voter: clients wait until it is back')
 }
 
-/** Old enough that it would have spoken if it could. */
-const aged = (v: View, pod: PodSeen): boolean =>
+/** True if the pod is old enough to have responded but has not. */
+const aged = (v: View, pod: ObservedPod): boolean =>
   v.nowMs - pod.createdMs >= STUCK_AFTER_MS && !v.reports.has(pod.ordinal)
 
-const votes = (v: View, pod: PodSeen): number => (memberAt(v, pod.ordinal)?.voter === true ? 1 : 0)
+const votes = (v: View, pod: ObservedPod): number => (memberAt(v, pod.ordinal)?.voter === true ? 1 : 0)
 
-const replace = (pod: PodSeen, left: number, what: string): Verdict => ({
+const replace = (pod: ObservedPod, left: number, what: string): Verdict => ({
   step: { kind: 'delete-pod', pod: pod.name, uid: pod.uid, force: false, why: 'rollout' },
   reason: 'RollingOut',
   message: `${pod.name} (${what}) is replaced by one of the new template, ${left - 1} to go`,
 })
 
-/** Why no pod may be taken down now; null: one may. */
-const unsettled = (v: View): string | null => {
+/** Returns why no pod may be taken down now, or null if one may. */
+const rolloutBlocker = (v: View): string | null => {
   const { statefulSet } = v.seen
   for (let i = 0; i < (statefulSet?.replicas ?? 0); i++) {
     const pod = v.pods.get(i)
@@ -92,8 +99,8 @@ const unsettled = (v: View): string | null => {
   const all = voters(v)
   const silent = all.find((m) => !m.alive)
   if (silent !== undefined) return `voter ${silent.name} is silent`
-  // Three voters bear one pod less; one voter alone has nobody to wait for.
-  return all.length > 1 && spare(all) < 1 ? 'too few voters to take one down' : null
+  // There must be a spare voter, except in a single-voter cluster, which can never have one.
+  return all.length > 1 && spareVoters(all) < 1 ? 'too few voters to take one down' : null
 }
 
 type Semver = readonly [major: number, minor: number]
@@ -103,8 +110,8 @@ const semver = (text: string): Semver | null => {
 }
 
 /**
- * One minor version at a time, forwards or back; tags that are no versions are not compared. Before the
- * template changes: any pod that is made anew gets it.
+ * Allows upgrades and downgrades of one minor version at a time. Tags that are not versions are not checked.
+ * This runs before the template is updated, because any recreated pod would use the new template.
  */
 export const skew = (v: View): Verdict | null => {
   const to = semver(v.spec.image.tag)

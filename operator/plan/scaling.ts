@@ -1,48 +1,48 @@
-// How many replicas are aimed at: the number in the specification, or by load, with hysteresis. Refuses: to
-// react to a moment. The load must be high (or low) for a while, and one replica comes or goes at a time.
+// Computes the desired replica count, from the spec or by autoscaling with hysteresis. The load must stay
+// high or low for a configured time, and the count changes by one replica at a time.
 
 import { counted } from '@skep/wire/words.ts'
 import type { MemberReport } from '../model/facts.ts'
-import type { Settled } from '../model/settle.ts'
+import type { ResolvedSpec } from '../model/settle.ts'
 import type { TrackerClusterStatus } from '../model/types.ts'
 import { epochMs, rfc3339 } from '../model/units.ts'
 
-/** One replica fewer must still be below this share of what each is to bear. */
+/** Scale down only if the remaining replicas would stay below this fraction of their target load. */
 const LOW_SHARE = 0.7
 
-export type Wish = {
+export type DesiredScale = {
   readonly replicas: number
-  /** For status; null: no autoscaling. */
+  /** Autoscaling state for the status, or null if autoscaling is off. */
   readonly window: NonNullable<TrackerClusterStatus['autoscaling']> | null
-  /** The size was changed by this pass, and why; '' : it was not. */
+  /** Why this reconcile changed the count, or '' if it did not. */
   readonly change: string
-  /** The table is nearly full: more replicas would not help. '' : it is not. */
+  /** A warning that the swarm table is nearly full, which more replicas cannot fix. Empty otherwise. */
   readonly memory: string
-  /** When the window may next say something, milliseconds; Infinity: nothing is near. */
+  /** Milliseconds until the next scaling decision is due, or Infinity if none is pending. */
   readonly dueMs: number
 }
 
-export const wish = (
-  spec: Settled,
+export const desiredScale = (
+  spec: ResolvedSpec,
   status: TrackerClusterStatus,
   reports: readonly MemberReport[],
-  /** Replicas of the StatefulSet, where status says nothing; null: there is none. */
+  /** The StatefulSet's size, used if the status has no autoscaling state. Null if there is no StatefulSet. */
   size: number | null,
   nowMs: number,
-): Wish => {
+): DesiredScale => {
   const a = spec.autoscaling
   const fixed = { window: null, change: '', memory: '', dueMs: Number.POSITIVE_INFINITY }
   if (a === null) return { ...fixed, replicas: spec.replicas }
-  const within = (n: number): number => Math.min(a.max, Math.max(a.min, n))
-  // Where status was lost, or autoscaling is new: what there is now.
-  const before = within((status.autoscaling === undefined ? size : status.wishedReplicas) ?? spec.replicas)
+  const clamp = (n: number): number => Math.min(a.max, Math.max(a.min, n))
+  // Start from the current size if the status was lost or autoscaling was just enabled.
+  const before = clamp((status.autoscaling === undefined ? size : status.wishedReplicas) ?? spec.replicas)
   const share = Math.max(0, ...reports.map((r) => r.tableShare))
   const memory =
     share * 100 > a.memoryPercent
       ? `the swarm table is ${Math.round(share * 20) * 5} % full: each replica holds all of it, so more memory is needed, not more replicas`
       : ''
   const load = reports.reduce((sum, r) => sum + r.announcesPerSecond, 0)
-  // Who does not answer is not counted: what is not known neither adds nor takes a replica.
+  // The load of unreachable replicas is unknown, so scale down only if all replicas have reported.
   const known = reports.length >= before
   const high = reports.length > 0 && load > before * a.announcesPerSecondPerReplica
   const low = known && before > a.min && load < (before - 1) * a.announcesPerSecondPerReplica * LOW_SHARE
@@ -76,8 +76,8 @@ export const wish = (
   }
 }
 
-/** A new window begins: what the change does has to be seen first. */
-const changed = (replicas: number, memory: string, nowMs: number, why: string): Wish => ({
+/** Returns a changed count and resets the window, so that the effect is observed before the next change. */
+const changed = (replicas: number, memory: string, nowMs: number, why: string): DesiredScale => ({
   replicas,
   memory,
   dueMs: Number.POSITIVE_INFINITY,

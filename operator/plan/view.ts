@@ -1,39 +1,41 @@
-// What follows from what was observed, before anything is decided: who leads, who is alive and caught up, how
-// many replicas and voters are aimed at, since when somebody is silent. Refuses: to decide. Raft is asked who
-// is a member; pods and ordinals never are.
+// Derives the planner's view from the observed state: the leader, which members are alive and caught up, the
+// desired numbers of replicas and voters, and how long replicas have been unreachable. Membership always
+// comes from Raft and is never inferred from pods.
 
-import type { ClaimSeen, MemberReport, Observed, PodSeen, RaftMember } from '../model/facts.ts'
+import type { MemberReport, Observed, ObservedClaim, ObservedPod, RaftMember } from '../model/facts.ts'
 import { claimName, ordinalOf, podName } from '../model/names.ts'
-import { type Settled, settle } from '../model/settle.ts'
-import type { Decided, Step } from '../model/steps.ts'
+import { type ResolvedSpec, withDefaults } from '../model/settle.ts'
+import type { Decisions, Step } from '../model/steps.ts'
 import type { Recovery, TrackerClusterStatus } from '../model/types.ts'
 import { durationMs, epochMs, majority, oddUpTo } from '../model/units.ts'
 import { decide, recordedId } from './decided.ts'
-import { mostReplicas } from './multicast.ts'
-import { type Wish, wish } from './scaling.ts'
+import { maxSchedulableReplicas } from './multicast.ts'
+import { type DesiredScale, desiredScale } from './scaling.ts'
 
-/** An answer older than this says nothing of now, milliseconds. */
+/** Status reports older than this are ignored. */
 const FRESH_MS = 10_000
-/** A learner has caught up when it lacks at most this many entries; the tracker has the same number. */
+/**
+ * A member counts as caught up if it lags by at most this many entries. The tracker uses the same threshold.
+ */
 export const CAUGHT_UP_ENTRIES = 256
-/** The leader's word decides: it has to be newer, milliseconds. */
+/** Stricter age limit for the leader's report, on which decisions are based. */
 const LEADER_FRESH_MS = 3000
-/** What a keepalive may be late on its way to our eyes, milliseconds. */
-const LATE_MS = 2000
+/** Allowance for the delay between a heartbeat and the operator observing it. */
+const HEARTBEAT_SLACK_MS = 2000
 
-/** What a check says: a step, or (with the step `none`) what is waited for. */
+/** Result of a check: a step to take or, with the step `none`, a reason to wait. */
 export type Verdict = {
   readonly step: Step
   readonly reason: string
   readonly message: string
-  /** When to look again; otherwise by the kind of step. */
+  /** Requeue delay. The default depends on the kind of step. */
   readonly requeueMs?: number
-  /** Where a recovery stands after this pass. */
+  /** Recovery state to write to the status. */
   readonly recovery?: Recovery
 }
 
 export type Member = RaftMember & {
-  /** null: of no pod of this cluster. */
+  /** Null if the member's name matches no pod of this cluster. */
   readonly ordinal: number | null
   readonly alive: boolean
   readonly caughtUp: boolean
@@ -53,38 +55,39 @@ export type View = {
   readonly nowMs: number
   readonly name: string
   readonly namespace: string
-  readonly spec: Settled
+  readonly spec: ResolvedSpec
   readonly status: TrackerClusterStatus
-  readonly decided: Decided
+  readonly decided: Decisions
   readonly clusterID: string | null
-  readonly wish: Wish
-  /** Voters aimed at. */
+  readonly wish: DesiredScale
+  /** Desired number of voters. */
   readonly wishedVoters: number
-  /** Fresh answers, by ordinal, of the pods that are there now. */
+  /** Recent status reports of the current pods, by ordinal. */
   readonly reports: ReadonlyMap<number, MemberReport>
-  readonly pods: ReadonlyMap<number, PodSeen>
-  readonly claims: ReadonlyMap<number, ClaimSeen>
-  /** null: nobody that can be believed to lead now. */
+  readonly pods: ReadonlyMap<number, ObservedPod>
+  readonly claims: ReadonlyMap<number, ObservedClaim>
+  /** Null if no recent report shows a current leader. */
   readonly leader: Leader | null
-  /** As the leader sees them; empty without one. */
+  /** The members as the leader sees them. Empty if there is no leader. */
   readonly members: readonly Member[]
   /**
-   * By ordinal: since when neither the operator nor the leader has heard of it, milliseconds since the epoch.
+   * By ordinal, the time since which neither the operator nor the leader has heard from the replica, in
+   * milliseconds since the epoch.
    */
   readonly silentSince: ReadonlyMap<number, number>
 }
 
 export const viewOf = (seen: Observed, nowMs: number): View => {
   const { metadata, status = {} } = seen.resource
-  const spec = settle(seen.resource.spec, seen.version)
+  const spec = withDefaults(seen.resource.spec, seen.version)
   const pods = new Map(seen.pods.map((p) => [p.ordinal, p]))
   const reports = freshReports(seen, pods)
   const clusterID = recordedId(seen)
   const leader = leaderOf(seen, reports, clusterID)
   const members = leader === null ? [] : membersOf(metadata.name, spec, leader)
-  const wished = capped(
-    wish(spec, status, [...reports.values()], seen.statefulSet?.size ?? null, nowMs),
-    mostReplicas(seen, spec),
+  const desired = capped(
+    desiredScale(spec, status, [...reports.values()], seen.statefulSet?.size ?? null, nowMs),
+    maxSchedulableReplicas(seen, spec),
   )
   return {
     seen,
@@ -95,8 +98,8 @@ export const viewOf = (seen: Observed, nowMs: number): View => {
     status,
     decided: decide(seen),
     clusterID,
-    wish: wished,
-    wishedVoters: oddUpTo(Math.min(wished.replicas, spec.maxVoters)),
+    wish: desired,
+    wishedVoters: oddUpTo(Math.min(desired.replicas, spec.maxVoters)),
     reports,
     pods,
     claims: new Map(seen.claims.map((c) => [c.ordinal, c])),
@@ -106,11 +109,11 @@ export const viewOf = (seen: Observed, nowMs: number): View => {
   }
 }
 
-/** No replica is begun that there is no node for. */
-const capped = (w: Wish, most: number): Wish =>
-  w.replicas <= most ? w : { ...w, replicas: most, change: '' }
+/** Limits the desired count to the number of replicas that can be scheduled. */
+const capped = (w: DesiredScale, limit: number): DesiredScale =>
+  w.replicas <= limit ? w : { ...w, replicas: limit, change: '' }
 
-const freshReports = (seen: Observed, pods: ReadonlyMap<number, PodSeen>): Map<number, MemberReport> => {
+const freshReports = (seen: Observed, pods: ReadonlyMap<number, ObservedPod>): Map<number, MemberReport> => {
   const reports = new Map<number, MemberReport>()
   for (const m of seen.members)
     if (m.report !== null && m.ageMs <= FRESH_MS && pods.get(m.ordinal)?.uid === m.podUid)
@@ -119,8 +122,8 @@ const freshReports = (seen: Observed, pods: ReadonlyMap<number, PodSeen>): Map<n
 }
 
 /**
- * Whoever leads in the highest term that anybody has heard of. One that leads in an older term does so no
- * more.
+ * Returns the replica that leads in the highest reported term. A replica that claims leadership in an older
+ * term is stale.
  */
 const leaderOf = (
   seen: Observed,
@@ -140,8 +143,8 @@ const leaderOf = (
 const ageOf = (seen: Observed, ordinal: number): number =>
   seen.members.find((m) => m.ordinal === ordinal)?.ageMs ?? Number.POSITIVE_INFINITY
 
-const membersOf = (cluster: string, spec: Settled, { id, report }: Leader): Member[] => {
-  const deadAfterMs = (durationMs(spec.keepalive) ?? 1000) * spec.missed + LATE_MS
+const membersOf = (cluster: string, spec: ResolvedSpec, { id, report }: Leader): Member[] => {
+  const deadAfterMs = (durationMs(spec.keepalive) ?? 1000) * spec.missed + HEARTBEAT_SLACK_MS
   return report.members.map((m) => {
     const leads = m.id === id
     const alive = leads || (m.heardMsAgo !== null && m.heardMsAgo <= deadAfterMs)
@@ -163,7 +166,7 @@ const silences = (
     if (reports.has(i) || members.some((m) => m.ordinal === i && m.alive)) continue
     const before = seen.resource.status?.members?.find((m) => m.name === podName(cluster, i))?.silentSince
     const since = epochMs(before)
-    // Whole seconds, as status keeps it: otherwise each pass would find another time.
+    // Round to whole seconds, as stored in the status, so that the next reconcile reads back the same time.
     silent.set(i, Number.isNaN(since) ? Math.floor(nowMs / 1000) * 1000 : since)
   }
   return silent
@@ -171,7 +174,7 @@ const silences = (
 
 export const voters = (v: View): Member[] => v.members.filter((m) => m.voter)
 
-/** The member that a pod of this ordinal is, or was; the one that is alive if there are two of the name. */
+/** Returns the member for an ordinal. If two members share the name, the live one is preferred. */
 export const memberAt = (v: View, ordinal: number): Member | null => {
   const named = v.members.filter((m) => m.ordinal === ordinal)
   return named.find((m) => m.alive) ?? named[0] ?? null
@@ -179,13 +182,14 @@ export const memberAt = (v: View, ordinal: number): Member | null => {
 
 export const readyPods = (v: View): number => v.seen.pods.filter((p) => p.ready && !p.deleting).length
 
-/** How many of these voters may still be lost; negative: there is no majority. */
-export const spare = (vs: readonly Member[]): number => vs.filter((m) => m.alive).length - majority(vs.length)
+/** Returns how many more of these voters can fail. A negative value means that there is no quorum. */
+export const spareVoters = (vs: readonly Member[]): number =>
+  vs.filter((m) => m.alive).length - majority(vs.length)
 
-/** Pods aimed at now, the one that serves during a rollout included. */
-export const aimedAt = (v: View): number => v.wish.replicas + (surging(v) ? 1 : 0)
+/** Returns the desired number of pods, including the surge replica. */
+export const desiredPodCount = (v: View): number => v.wish.replicas + (surging(v) ? 1 : 0)
 
-/** One more replica serves as long as pods are of an older template. */
+/** True if a surge replica is needed because some pods still have an outdated template. */
 export const surging = (v: View): boolean => {
   if (!v.spec.rollout.surge) return false
   const { statefulSet } = v.seen
@@ -195,14 +199,14 @@ export const surging = (v: View): boolean => {
 }
 
 /**
- * A voter that could lead: alive, caught up, with a disk, not on its way out; of lowest ordinal, which stays
- * longest.
+ * Returns a voter to transfer leadership to: caught up, with a working disk and not draining. Prefers the
+ * lowest ordinal, which is the last to be scaled away.
  */
-export const heir = (v: View, fits: (m: Member, ordinal: number) => boolean): Member | null => {
-  const able = voters(v).filter(
+export const transferTarget = (v: View, fits: (m: Member, ordinal: number) => boolean): Member | null => {
+  const candidates = voters(v).filter(
     (m) => !m.leads && m.caughtUp && !m.diskFails && !m.draining && m.ordinal !== null && fits(m, m.ordinal),
   )
-  return able.sort((a, b) => a.ordinal! - b.ordinal!)[0] ?? null
+  return candidates.sort((a, b) => a.ordinal! - b.ordinal!)[0] ?? null
 }
 
 export const podOf = (v: View, ordinal: number): string => podName(v.name, ordinal)
@@ -215,7 +219,7 @@ export const wait = (reason: string, message: string, requeueMs?: number): Verdi
   ...(requeueMs === undefined ? {} : { requeueMs }),
 })
 
-/** The StatefulSet's size changes; all that is decided goes along. */
+/** Returns a step that resizes the StatefulSet, with the decisions updated to match. */
 export const resize = (
   v: View,
   to: number,
@@ -225,7 +229,7 @@ export const resize = (
   from: v.seen.statefulSet?.replicas ?? 0,
   to,
   why,
-  // A cluster that sleeps or is stopped keeps its size in mind.
+  // A hibernated or stopped cluster keeps its recorded size.
   decided: {
     ...v.decided,
     replicas: to,

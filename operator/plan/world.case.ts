@@ -1,66 +1,65 @@
-// Cases of the plan as text: a few words for each pod and member become what the operator would have
-// observed, and a plan becomes lines again. Words that nobody knows are refused, so that a case cannot test
-// less than it says.
+// Text format for planner test cases. Parses a compact description into the observed state, and formats a
+// plan as text. Unknown keywords are rejected so that a typo cannot weaken a case.
 //
-//   spec     replicas=3 storage.retention=Delete      fields of the specification
-//   meta     deleting finalizer recover=(...)         what else the resource says
-//   pods     0:ready 1:lost(12m) 2:ready,old          one word or more for each pod
-//   raft     0:voter,leader 1:voter 2:learner,lag=900 members as the leader sees them; absent: nobody leads
-//   says     1:joining 2:removed 0:cluster=other      what replicas say otherwise
-//   claims   0 1 2:deleting                           default: one for each pod
-//   sts      replicas=3 size=3 revision=new           default: as many as pods; none: there is no StatefulSet
-//   status   clusterID=none voters=5 new              default: cluster c1 that was whole once, voters as in raft
+//   spec     replicas=3 storage.retention=Delete       spec fields
+//   meta     deleting finalizer recover=(...)          metadata and annotations
+//   pods     0:ready 1:lost(12m) 2:ready,old           flags for each pod
+//   raft     0:voter,leader 1:voter 2:learner,lag=900  the leader's member list; omit for no leader
+//   says     1:joining 2:removed 0:cluster=other       overrides for the replicas' reports
+//   claims   0 1 2:deleting                            default: one per pod
+//   sts      replicas=3 size=3 revision=new            default: one replica per pod; none: no StatefulSet
+//   status   clusterID=none voters=5 new               default: formed cluster c1, voters as in raft
 //   config   join | create | none
 //   drift    StatefulSet/t ConfigMap/t-config:absent
 //   jobs     recover:2=failed(no space)
 //   key      names=(a b) phase=Adding rotation=v
-//   load     0:5000 1:5000                            announces a second
-//   private  0.9                                      share of announces from private addresses
+//   load     0:5000 1:5000                             announces per second
+//   private  0.9                                       fraction of announces from private addresses
 //   services udp=Cluster
-//   multicast nodes=2 rival=n/other 0=ok 1=(no eth1)  what is around; sidecars and why they do not listen
-//   certificates tls=(is not there) ends=480h fault=() what Secrets lack; what replicas say of theirs
-//   own      0:0 1:2 2:-                              replica and whom its own Services lead to; -: elsewhere
-//   failure  no room                                  why the last step failed
-//   version  1.2.0                                    of all replicas, or 0:1.1.0 1:1.2.0
+//   multicast nodes=2 rival=n/other 0=ok 1=(no eth1)   environment, and each sidecar's error
+//   certificates tls=(is not there) ends=480h fault=() Secret problems, and the replicas' reports
+//   own      0:0 1:2 2:-                               per-replica Service targets; - for a foreign one
+//   failure  no room                                   error of the last step
+//   version  1.2.0                                     of all replicas, or 0:1.1.0 1:1.2.0
 
-import { wantedCertificates } from '../desired/certificates.ts'
+import { requiredCertificates } from '../desired/certificates.ts'
 import type {
-  ClaimSeen,
-  JobSeen,
   MemberReport,
-  MemberSeen,
   Observed,
-  OwnServiceSeen,
-  PodSeen,
+  ObservedClaim,
+  ObservedJob,
+  ObservedMember,
+  ObservedPod,
+  ObservedReplicaService,
   RaftMember,
 } from '../model/facts.ts'
 import { FINALIZER } from '../model/labels.ts'
-import { claimName, ownServiceName, podName } from '../model/names.ts'
-import { settle } from '../model/settle.ts'
-import type { Decided, Plan, Step } from '../model/steps.ts'
+import { claimName, perReplicaServiceName, podName } from '../model/names.ts'
+import { withDefaults } from '../model/settle.ts'
+import type { Decisions, Plan, Step } from '../model/steps.ts'
 import type { MemberState, TlsMode, TrackerClusterSpec, TrackerClusterStatus } from '../model/types.ts'
 import { durationMs, rfc3339 } from '../model/units.ts'
 
 export const NAME = 't'
 export const NAMESPACE = 'n'
-/** Saturday noon: when every case begins. */
+/** Start time of every case. */
 export const BEGIN_MS = Date.parse('2026-01-03T12:00:00Z')
 
-type Word = { readonly key: string; readonly value: string }
-/** `a`, `a=b`, `a(b)`, `a=(b c)` -> key and value. */
-const words = (line: string): Word[] =>
+type Token = { readonly key: string; readonly value: string }
+/** Parses tokens such as `a`, `a=b`, `a(b)` and `a=(b c)` into keys and values. */
+const tokens = (line: string): Token[] =>
   (line.match(/[^\s(]*\([^)]*\)|\S+/g) ?? []).map((text) => {
     const m = /^([^=(]+)(?:=?\((.*)\)|=(.*))?$/.exec(text)
     if (m === null) throw new Error(`"${text}" is no word of a case`)
     return { key: m[1]!, value: m[2] ?? m[3] ?? '' }
   })
 
-/** `0:ready,old 1:lost(12m)` -> by ordinal. */
-const byOrdinal = (line: string): Map<number, Word[]> =>
+/** Parses a line such as `0:ready,old 1:lost(12m)` into tokens by ordinal. */
+const byOrdinal = (line: string): Map<number, Token[]> =>
   new Map(
     (line.match(/\d+(?::(?:[^\s(]|\([^)]*\))+)?/g) ?? []).map((text) => {
       const [, ordinal, rest] = /^(\d+):?(.*)$/.exec(text)!
-      return [Number(ordinal), words((rest ?? '').replace(/,(?![^(]*\))/g, ' '))]
+      return [Number(ordinal), tokens((rest ?? '').replace(/,(?![^(]*\))/g, ' '))]
     }),
   )
 
@@ -89,12 +88,12 @@ export const linesOf = (input: string): Map<string, string> => {
   )
 }
 
-/** `before`: the status that the last pass of this case wrote. */
+/** Builds the observed state. `before` is the status from the case's previous plan, if any. */
 export const observedOf = (lines: Lines, nowMs: number, before: TrackerClusterStatus | null): Observed => {
   const pods = podsOf(lines, nowMs)
   const raft = raftOf(lines)
   const status = before ?? statusLine(lines, pods, raft, nowMs)
-  const meta = words(lines.get('meta') ?? '')
+  const meta = tokens(lines.get('meta') ?? '')
   const has = (key: string): boolean => meta.some((w) => w.key === key)
   const annotations = Object.fromEntries(
     meta
@@ -120,7 +119,7 @@ export const observedOf = (lines: Lines, nowMs: number, before: TrackerClusterSt
     },
     stale: lines.get('stale') ?? null,
     failure: lines.get('failure') ?? '',
-    drift: words(lines.get('drift') ?? '').map((w) => {
+    drift: tokens(lines.get('drift') ?? '').map((w) => {
       const [kind, rest] = w.key.split('/')
       const [name, absent] = rest!.split(':')
       return { kind: kind as Observed['drift'][number]['kind'], name: name!, absent: absent === 'absent' }
@@ -132,7 +131,7 @@ export const observedOf = (lines: Lines, nowMs: number, before: TrackerClusterSt
     pods,
     claims: claimsOf(lines, pods),
     multicast: multicastOf(lines),
-    services: words(lines.get('services') ?? '').map((w) => ({
+    services: tokens(lines.get('services') ?? '').map((w) => ({
       name: `${NAME}-${w.key}`,
       protocol: w.key as 'udp' | 'http',
       type: 'LoadBalancer',
@@ -152,7 +151,7 @@ const specOf = (line: string): TrackerClusterSpec => {
   const spec: Record<string, unknown> = {
     image: { repository: 'registry.example/skep', tag: '1.2.0' },
   }
-  for (const { key, value: text } of words(line)) {
+  for (const { key, value: text } of tokens(line)) {
     const path = key.split('.')
     let at = spec
     for (const part of path.slice(0, -1)) at = (at[part] ??= {}) as Record<string, unknown>
@@ -161,7 +160,7 @@ const specOf = (line: string): TrackerClusterSpec => {
   return spec
 }
 
-const podsOf = (lines: Lines, nowMs: number): PodSeen[] =>
+const podsOf = (lines: Lines, nowMs: number): ObservedPod[] =>
   [...byOrdinal(lines.get('pods') ?? '')].map(([ordinal, flags]) => {
     const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
     for (const { key } of flags)
@@ -209,13 +208,13 @@ const raftOf = (lines: Lines): Raft[] =>
     }),
   )
 
-const membersOf = (lines: Lines, pods: readonly PodSeen[], raft: readonly Raft[]): MemberSeen[] => {
+const membersOf = (lines: Lines, pods: readonly ObservedPod[], raft: readonly Raft[]): ObservedMember[] => {
   const says = byOrdinal(lines.get('says') ?? '')
   return pods.map((pod) => {
     const { ordinal } = pod
     const flags = says.get(ordinal) ?? []
     const lost =
-      /(^|,)(lost|pending|waiting)/.test(wordsOf(lines, ordinal)) || flags.some((w) => w.key === 'nothing')
+      /(^|,)(lost|pending|waiting)/.test(podFlagsOf(lines, ordinal)) || flags.some((w) => w.key === 'nothing')
     const base = { pod: pod.name, ordinal, podUid: pod.uid }
     if (lost) return { ...base, ageMs: Number.POSITIVE_INFINITY, report: null, error: 'no answer' }
     const age = flags.find((w) => w.key === 'age')
@@ -228,13 +227,13 @@ const membersOf = (lines: Lines, pods: readonly PodSeen[], raft: readonly Raft[]
   })
 }
 
-const wordsOf = (lines: Lines, ordinal: number): string =>
+const podFlagsOf = (lines: Lines, ordinal: number): string =>
   new RegExp(`(?:^|\\s)${ordinal}:(\\S*)`).exec(lines.get('pods') ?? '')?.[1] ?? ''
 
 const reportOf = (
   lines: Lines,
   ordinal: number,
-  flags: readonly Word[],
+  flags: readonly Token[],
   raft: readonly Raft[],
 ): MemberReport => {
   const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
@@ -252,8 +251,8 @@ const reportOf = (
   const version =
     versions.get(ordinal)?.[0]?.key ?? (versions.size > 0 ? '1.2.0' : (lines.get('version') ?? '1.2.0'))
   const share = Number(lines.get('private') ?? 0)
-  const told = Number(of('voters') ?? 0)
-  const others = Array.from({ length: told }, (_, i) => ({
+  const reportedVoters = Number(of('voters') ?? 0)
+  const others = Array.from({ length: reportedVoters }, (_, i) => ({
     ...EMPTY_MEMBER,
     id: String(100 + i),
     name: podName(NAME, i),
@@ -276,7 +275,7 @@ const reportOf = (
     changing: of('changing') !== undefined,
     awaits: '',
     removed: of('removed') === undefined ? '' : of('removed') || 'removed by entry 77',
-    members: told > 0 ? others : raft,
+    members: reportedVoters > 0 ? others : raft,
     certificates: reportsOfCertificates(lines),
     announcesPerSecond: Number(byOrdinal(lines.get('load') ?? '').get(ordinal)?.[0]?.key ?? 0),
     announces: share > 0 ? 1000 : 0,
@@ -302,12 +301,12 @@ const EMPTY_MEMBER: RaftMember = {
 
 const statusLine = (
   lines: Lines,
-  pods: readonly PodSeen[],
+  pods: readonly ObservedPod[],
   raft: readonly Raft[],
   nowMs: number,
 ): TrackerClusterStatus => {
   const members: MemberState[] = pods.flatMap((p) => {
-    const lost = /lost\(([^)]*)\)/.exec(wordsOf(lines, p.ordinal))
+    const lost = /lost\(([^)]*)\)/.exec(podFlagsOf(lines, p.ordinal))
     const silentSince = lost === null ? undefined : rfc3339(nowMs - ms(lost[1]!))
     return silentSince === undefined ? [] : [{ name: p.name, role: 'Silent', ready: false, silentSince }]
   })
@@ -326,7 +325,7 @@ const statusLine = (
     conditions: [formed],
     ...(voters > 0 ? { voters } : {}),
   }
-  for (const { key, value: text } of words(lines.get('status') ?? '')) {
+  for (const { key, value: text } of tokens(lines.get('status') ?? '')) {
     if (key === 'new') delete status.conditions
     else if (key === 'recovery') status.recovery = { ...recoveryOf(text) }
     else if (text === 'none') delete status[key]
@@ -335,7 +334,7 @@ const statusLine = (
   return status
 }
 
-/** `Stopping survivor=1 size=3` */
+/** Parses a recovery status such as `Stopping survivor=1 size=3`. */
 const recoveryOf = (text: string): object => {
   const [phase, ...rest] = text.split(' ')
   const fields = Object.fromEntries(rest.map((part) => part.split('=')).map(([k, n]) => [k, Number(n)]))
@@ -352,7 +351,7 @@ const configOf = (lines: Lines, status: TrackerClusterStatus): Observed['config'
 const keyOf = (lines: Lines): Observed['key'] => {
   const line = lines.get('key')
   if (line === 'none') return null
-  const all = words(line ?? '')
+  const all = tokens(line ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   return {
     secretName: of('secret') ?? `${NAME}-network-key`,
@@ -363,10 +362,10 @@ const keyOf = (lines: Lines): Observed['key'] => {
   }
 }
 
-const setOf = (lines: Lines, pods: readonly PodSeen[]): Observed['statefulSet'] => {
+const setOf = (lines: Lines, pods: readonly ObservedPod[]): Observed['statefulSet'] => {
   const line = lines.get('sts')
   if (line === 'none') return null
-  const all = words(line ?? '')
+  const all = tokens(line ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const replicas = Number(of('replicas') ?? pods.length)
   const revision = of('revision') ?? 'new'
@@ -383,23 +382,23 @@ const setOf = (lines: Lines, pods: readonly PodSeen[]): Observed['statefulSet'] 
   }
 }
 
-const claimsOf = (lines: Lines, pods: readonly PodSeen[]): ClaimSeen[] => {
+const claimsOf = (lines: Lines, pods: readonly ObservedPod[]): ObservedClaim[] => {
   const line = lines.get('claims')
   const all = line === undefined ? pods.map((p) => [p.ordinal, []] as const) : [...byOrdinal(line)]
   return all.map(([ordinal, flags]) => ({
     name: claimName(NAME, ordinal),
     ordinal,
     uid: `claim${ordinal}`,
-    phase: flags.some((w: Word) => w.key === 'pending') ? 'Pending' : 'Bound',
-    deleting: flags.some((w: Word) => w.key === 'deleting'),
+    phase: flags.some((w: Token) => w.key === 'pending') ? 'Pending' : 'Bound',
+    deleting: flags.some((w: Token) => w.key === 'deleting'),
     bytes: 2 ** 31,
   }))
 }
 
-/** There where the specification asks for it. */
+/** Returns null unless the spec enables multicast. */
 const multicastOf = (lines: Lines): Observed['multicast'] => {
   if (!/\bmulticast\.enabled=true/.test(lines.get('spec') ?? '')) return null
-  const all = words(lines.get('multicast') ?? '')
+  const all = tokens(lines.get('multicast') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const nodes = of('nodes')
   return {
@@ -414,49 +413,52 @@ const multicastOf = (lines: Lines): Observed['multicast'] => {
 }
 
 const certificatesOf = (lines: Lines): Observed['certificates'] => {
-  const spec = settle(specOf(lines.get('spec') ?? ''), '')
-  const all = words(lines.get('certificates') ?? '')
-  return wantedCertificates(NAME, spec).map((wanted) => ({
-    ...wanted,
-    fault: all.find((w) => w.key === wanted.purpose)?.value ?? '',
+  const spec = withDefaults(specOf(lines.get('spec') ?? ''), '')
+  const all = tokens(lines.get('certificates') ?? '')
+  return requiredCertificates(NAME, spec).map((required) => ({
+    ...required,
+    fault: all.find((w) => w.key === required.purpose)?.value ?? '',
   }))
 }
 
-/** All replicas use the same one. */
+/** All replicas report the same certificate. */
 const reportsOfCertificates = (lines: Lines): MemberReport['certificates'] => {
-  const all = words(lines.get('certificates') ?? '')
+  const all = tokens(lines.get('certificates') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const ends = of('ends')
   if (ends === undefined) return []
   return [{ purpose: 'tls', expiresMs: BEGIN_MS + ms(ends), fault: of('fault') ?? '' }]
 }
 
-/** `0:0 1:2`: the Services of replica 1 lead to replica 2; `1:-` elsewhere. */
-const ownServicesOf = (line: string): OwnServiceSeen[] =>
+/**
+ * Parses per-replica Service targets. `1:2` means that replica 1's Services select pod 2, and `1:-` that they
+ * select something else.
+ */
+const ownServicesOf = (line: string): ObservedReplicaService[] =>
   [...byOrdinal(line)].flatMap(([ordinal, [target]]) =>
     (['udp', 'http'] as const).map((part) => ({
-      name: ownServiceName(NAME, part, ordinal),
+      name: perReplicaServiceName(NAME, part, ordinal),
       uid: `${part}${ordinal}`,
       ordinal,
       target: target?.key === '-' ? null : Number(target?.key),
     })),
   )
 
-const jobsOf = (lines: Lines): JobSeen[] =>
+const jobsOf = (lines: Lines): ObservedJob[] =>
   (lines.get('jobs') ?? '').match(/\w+:\d+=\w+(\([^)]*\))?/g)?.map((text) => {
     const [, purpose, ordinal, state, message] = /^(\w+):(\d+)=(\w+)(?:\((.*)\))?$/.exec(text)!
     return {
       name: `${NAME}-${purpose}-${ordinal}`,
-      purpose: purpose as JobSeen['purpose'],
+      purpose: purpose as ObservedJob['purpose'],
       ordinal: Number(ordinal),
-      state: state as JobSeen['state'],
+      state: state as ObservedJob['state'],
       message: message ?? '',
     }
   }) ?? []
 
-/** What came out, as lines. Conditions that say that all is well are left out. */
+/** Formats a plan as text. Conditions in their normal state are mostly omitted. */
 export const planText = (p: Plan, withEvents: boolean): string => {
-  const calm: Readonly<Record<string, string>> = {
+  const normalStatus: Readonly<Record<string, string>> = {
     Degraded: 'False',
     QuorumAtRisk: 'False',
     Stalled: 'False',
@@ -467,7 +469,7 @@ export const planText = (p: Plan, withEvents: boolean): string => {
     `step     ${stepText(p.step)}`,
     `why      ${p.reason}: ${p.message}`,
     ...p.conditions
-      .filter((c) => c.status !== calm[c.type] && c.type !== 'Progressing')
+      .filter((c) => c.status !== normalStatus[c.type] && c.type !== 'Progressing')
       .map((c) => `status   ${c.type}=${c.status} ${c.reason} "${c.message}"`),
     ...(p.status.recovery === undefined ? [] : [`recovery ${p.status.recovery.phase}`]),
     ...(withEvents ? p.events.map((e) => `event    ${e.type} ${e.reason}`) : []),
@@ -479,7 +481,7 @@ const stepText = (step: Step): string => {
   const { kind, ...rest } = step as Step & Record<string, unknown>
   const parts = Object.entries(rest).map(([key, v]) => {
     if (key === 'decided') {
-      const d = v as Decided
+      const d = v as Decisions
       const lead = d.targets.length === 0 ? '' : ` targets=${d.targets.join(',')}`
       const modes = (['tls', 'replicaTls'] as const).flatMap((m) => (d[m] === 'off' ? [] : `${m}=${d[m]}`))
       const more = [lead, ...(['multicast', 'xdp'] as const).filter((m) => d[m]), ...modes].join(' ')

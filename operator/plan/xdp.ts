@@ -1,31 +1,32 @@
-// AF_XDP: whether pods get it, and how it stands by the replicas' own words. Refuses: to be silent about the
-// firewall while any replica passes it by, whatever the specification says by now.
+// Decides whether pods use AF_XDP, and computes the XdpReady condition from the replicas' reports. The
+// condition warns about the firewall bypass as long as any replica uses AF_XDP, even after it is removed from
+// the spec.
 
 import type { Observed } from '../model/facts.ts'
-import { settle } from '../model/settle.ts'
+import { withDefaults } from '../model/settle.ts'
 import type { Condition } from '../model/types.ts'
-import { FIRST, lacks } from '../model/versions.ts'
+import { FIRST_VERSION_WITH, lacksFeature } from '../model/versions.ts'
 import type { View } from './view.ts'
 
-type Said = Pick<Condition, 'status' | 'reason' | 'message'>
+type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 
 const BYPASS =
   "announces by AF_XDP bypass the nodes' firewall, connection tracking and NetworkPolicies; spec.denyNetworks holds"
 
-export const xdpDecided = ({ resource, version }: Pick<Observed, 'resource' | 'version'>): boolean => {
-  const { xdp, image } = settle(resource.spec, version)
-  return xdp.interface !== undefined && !lacks('xdp', image.tag, version)
+export const decideXdp = ({ resource, version }: Pick<Observed, 'resource' | 'version'>): boolean => {
+  const { xdp, image } = withDefaults(resource.spec, version)
+  return xdp.interface !== undefined && !lacksFeature('xdp', image.tag, version)
 }
 
-/** null: nobody asks for it, and no replica has it. */
-export const xdpReady = (v: View): Said | null => {
+/** Returns the XdpReady condition, or null if AF_XDP is neither requested nor active. */
+export const xdpReady = (v: View): ConditionState | null => {
   const reports = [...v.reports.values()]
-  const inForce = reports.filter(({ xdpFault }) => xdpFault === '').length
-  const message = `in force at ${inForce} of ${v.pods.size} replicas: ${BYPASS}`
+  const active = reports.filter(({ xdpFault }) => xdpFault === '').length
+  const message = `in force at ${active} of ${v.pods.size} replicas: ${BYPASS}`
   if (!v.decided.xdp) {
-    if (inForce > 0) return { status: 'Unknown', reason: 'TurningOff', message }
+    if (active > 0) return { status: 'Unknown', reason: 'TurningOff', message }
     if (v.spec.xdp.interface === undefined) return null
-    const lacking = `${v.spec.image.tag} has no AF_XDP, ${FIRST.xdp.join('.')} is the first version that has it`
+    const lacking = `${v.spec.image.tag} has no AF_XDP, ${FIRST_VERSION_WITH.xdp.join('.')} is the first version that has it`
     return { status: 'False', reason: 'VersionLacksIt', message: lacking }
   }
   const failed = reports.find(({ xdpFault }) => (xdpFault ?? '') !== '')
@@ -33,7 +34,7 @@ export const xdpReady = (v: View): Said | null => {
     const why = `${failed.name} answers by ordinary sockets (${failed.xdpFault})`
     return { status: 'False', reason: 'OrdinarySockets', message: `${why}; ${message}` }
   }
-  return inForce > 0 && inForce === v.pods.size
+  return active > 0 && active === v.pods.size
     ? { status: 'True', reason: 'FirewallBypassed', message }
     : { status: 'Unknown', reason: 'ReplicasAwaited', message }
 }

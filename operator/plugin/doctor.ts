@@ -1,22 +1,21 @@
-// What commonly goes wrong around a cluster on Kubernetes, looked at one by one in what kubectl shows, each
-// with its fix. Refuses: to ask anything itself (plugin.ts); a kind that could not be read is said so, never
-// taken for good.
+// Checks for `kubectl skep doctor`. Inspects the objects that plugin.ts fetched for common problems and
+// suggests a fix for each. A kind that could not be read is reported as unchecked.
 
 import { counted } from '@skep/wire/words.ts'
 import type { KubeObject } from '../model/ports.ts'
-import { settle } from '../model/settle.ts'
+import { withDefaults } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 
 export type Finding = {
-  /** A pod, or absent for the cluster as a whole. */
+  /** Pod name. Absent if the finding applies to the whole cluster. */
   readonly where?: string
   readonly verdict: 'good' | 'fair' | 'bad'
   readonly what: string
   readonly mend: string
 }
 
-/** Of the cluster; null: may not be read. */
-export type Seen = {
+/** The cluster's objects. A list is null if it could not be read. */
+export type ClusterObjects = {
   readonly cluster: TrackerCluster
   readonly services: readonly KubeObject[] | null
   readonly slices: readonly KubeObject[] | null
@@ -25,16 +24,16 @@ export type Seen = {
   readonly budgets: readonly KubeObject[] | null
 }
 
-/** A container that was started anew more often is worth a look. */
-const RESTARTS_FEW = 3
-/** Status older than this by a generation means that no operator works, milliseconds. */
-const OPERATOR_MS = 120_000
+/** More restarts than this produce a warning. */
+const MAX_NORMAL_RESTARTS = 3
+/** If a cluster has no status this long after its creation, no operator is running. */
+const OPERATOR_TIMEOUT_MS = 120_000
 
 const good = (what: string): Finding => ({ verdict: 'good', what, mend: '' })
 const fair = (what: string, mend: string): Finding => ({ verdict: 'fair', what, mend })
 const bad = (what: string, mend: string): Finding => ({ verdict: 'bad', what, mend })
 
-export const examine = (seen: Seen, nowMs: number): Finding[] => [
+export const examine = (seen: ClusterObjects, nowMs: number): Finding[] => [
   ...operator(seen.cluster, nowMs),
   ...conditions(seen.cluster),
   ...readable(seen),
@@ -49,27 +48,27 @@ function operator({ metadata, status }: TrackerCluster, nowMs: number): Finding[
   const mend = 'kubectl get pods -A -l app.kubernetes.io/name=skep-operator, and their logs'
   if (status?.observedGeneration === undefined) {
     const ageMs = nowMs - Date.parse(metadata.creationTimestamp ?? '')
-    return ageMs > OPERATOR_MS ? [bad('no operator has looked at it', mend)] : [fair('it is new', '')]
+    return ageMs > OPERATOR_TIMEOUT_MS ? [bad('no operator has looked at it', mend)] : [fair('it is new', '')]
   }
   return status.observedGeneration === metadata.generation
     ? [good('the operator has seen the specification')]
     : [fair('the operator has not seen the last change of the specification', mend)]
 }
 
-/** Those that are good when False. */
-const FEARED = ['Degraded', 'QuorumAtRisk', 'Stalled']
+/** Conditions that are healthy when False. */
+const NEGATIVE_CONDITIONS = ['Degraded', 'QuorumAtRisk', 'Stalled']
 
 function conditions({ status }: TrackerCluster): Finding[] {
   return (status?.conditions ?? []).flatMap(({ type, status: is, reason, message }) => {
-    const words = `${type} is ${is}: ${message} (${reason})`
-    if (type === 'Progressing') return is === 'True' ? [fair(words, '')] : []
-    if (is === 'Unknown') return [fair(words, '')]
-    if ((is === 'True') !== FEARED.includes(type)) return /Ready$/.test(type) ? [good(words)] : []
-    return [type === 'Degraded' ? fair(words, '') : bad(words, `docs/kubernetes/runbooks.md`)]
+    const text = `${type} is ${is}: ${message} (${reason})`
+    if (type === 'Progressing') return is === 'True' ? [fair(text, '')] : []
+    if (is === 'Unknown') return [fair(text, '')]
+    if ((is === 'True') !== NEGATIVE_CONDITIONS.includes(type)) return /Ready$/.test(type) ? [good(text)] : []
+    return [type === 'Degraded' ? fair(text, '') : bad(text, `docs/kubernetes/runbooks.md`)]
   })
 }
 
-function readable(seen: Seen): Finding[] {
+function readable(seen: ClusterObjects): Finding[] {
   const kinds = ['services', 'slices', 'pods', 'claims', 'budgets'] as const
   const not = kinds.filter((kind) => seen[kind] === null)
   return not.length === 0 ? [] : [fair(`you may not read ${not.join(', ')}: not looked at`, '')]
@@ -82,7 +81,7 @@ type ServiceSpec = {
 }
 type Balanced = { readonly loadBalancer?: { readonly ingress?: readonly unknown[] } }
 
-function services({ cluster, services }: Seen): Finding[] {
+function services({ cluster, services }: ClusterObjects): Finding[] {
   return (services ?? []).flatMap((object) => {
     const part = partOf(object)
     if (part !== 'udp' && part !== 'http') return []
@@ -108,13 +107,13 @@ function services({ cluster, services }: Seen): Finding[] {
   })
 }
 
-/** Those of single replicas are looked at like the common ones. */
+/** Returns the part label, treating per-replica Services like the shared ones. */
 const partOf = (object: KubeObject): string =>
   (object.metadata.labels?.['skep.dev/part'] ?? '').replace('own-', '')
 
 type Endpoint = { readonly conditions?: { readonly ready?: boolean }; readonly nodeName?: string }
 
-function endpoints({ services, slices }: Seen): Finding[] {
+function endpoints({ services, slices }: ClusterObjects): Finding[] {
   const parts = (services ?? []).filter((s) => ['udp', 'http'].includes(partOf(s)))
   if (slices === null) return []
   return parts.map(({ metadata }) => {
@@ -144,13 +143,13 @@ type PodStatus = {
   }[]
 }
 
-function pods({ cluster, pods }: Seen): Finding[] {
+function pods({ cluster, pods }: ClusterObjects): Finding[] {
   if (pods === null) return []
-  const wished = cluster.status?.wishedReplicas ?? settle(cluster.spec, '').replicas
+  const desired = cluster.status?.wishedReplicas ?? withDefaults(cluster.spec, '').replicas
   const count =
-    pods.length >= wished || cluster.spec.hibernated
+    pods.length >= desired || cluster.spec.hibernated
       ? []
-      : [fair(`${pods.length} of ${counted(wished, 'pod')} there`, 'the operator adds one at a time')]
+      : [fair(`${pods.length} of ${counted(desired, 'pod')} there`, 'the operator adds one at a time')]
   const nodes = pods.map((p) => (p.spec as { nodeName?: string } | undefined)?.nodeName)
   const shared = pods.length > 1 && new Set(nodes).size < pods.length
   const spread = shared
@@ -192,7 +191,7 @@ function pod(object: KubeObject): Finding[] {
   const restarts = container?.restartCount ?? 0
   const last = container?.lastState?.terminated
   const often =
-    restarts > RESTARTS_FEW
+    restarts > MAX_NORMAL_RESTARTS
       ? [
           {
             where,
@@ -208,7 +207,7 @@ function pod(object: KubeObject): Finding[] {
     : [{ where, ...fair(`not ready (${phase ?? '?'})`, `kubectl logs ${where}`) }, ...often]
 }
 
-function claims({ claims }: Seen): Finding[] {
+function claims({ claims }: ClusterObjects): Finding[] {
   const waiting = (claims ?? []).filter(
     (c) => (c.status as { phase?: string } | undefined)?.phase !== 'Bound',
   )
@@ -220,7 +219,7 @@ function claims({ claims }: Seen): Finding[] {
   )
 }
 
-function budget({ cluster, budgets }: Seen): Finding[] {
+function budget({ cluster, budgets }: ClusterObjects): Finding[] {
   if (budgets === null) return []
   const own = budgets.find((b) => b.metadata.name === cluster.metadata.name)
   if (own === undefined)

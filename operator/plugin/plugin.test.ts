@@ -1,11 +1,10 @@
-// kubectl skep, with a kubectl that answers from a small world: what it asks for, what it says, and how it
-// ends.
+// Tests the kubectl calls, output and exit codes of `kubectl skep`, using a fake kubectl.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { KubeObject } from '../model/ports.ts'
 import type { TrackerCluster } from '../model/types.ts'
-import { examine, type Seen } from './doctor.ts'
+import { type ClusterObjects, examine } from './doctor.ts'
 import { plugin } from './plugin.ts'
 
 const NOW = Date.parse('2026-01-02T00:00:00Z')
@@ -75,13 +74,13 @@ const pod = (name: string, nodeName: string, container: object = {}): KubeObject
       containerStatuses: [{ name: 'tracker', restartCount: 0, ready: true, image: 'i:1', ...container }],
     },
   })
-/** Kubernetes sorts containers by name. */
+/** Adds an unready sidecar. It is listed first because Kubernetes sorts container statuses by name. */
 const withSidecar = (made: KubeObject): KubeObject => {
   const { containerStatuses } = made.status as { containerStatuses: readonly object[] }
   const other = { name: 'multicast', restartCount: 3, ready: false, image: 'i:1' }
   return { ...made, status: { ...made.status, containerStatuses: [other, ...containerStatuses] } }
 }
-const WELL: Seen = {
+const HEALTHY: ClusterObjects = {
   cluster: cluster(),
   services: [service('udp'), service('http')],
   slices: [slice('udp', true), slice('http', true)],
@@ -90,9 +89,9 @@ const WELL: Seen = {
   budgets: [object('PodDisruptionBudget', 'hive', { status: { disruptionsAllowed: 1 } })],
 }
 
-type World = { seen?: Seen; inPods?: (pod: string, args: readonly string[]) => string }
+type World = { seen?: ClusterObjects; inPods?: (pod: string, args: readonly string[]) => string }
 
-async function called(args: readonly string[], { seen = WELL, inPods = () => '[]' }: World = {}) {
+async function runPlugin(args: readonly string[], { seen = HEALTHY, inPods = () => '[]' }: World = {}) {
   const asked: string[] = []
   let [out, err] = ['', '']
   const lists: Record<string, readonly KubeObject[] | null> = {
@@ -130,8 +129,8 @@ async function called(args: readonly string[], { seen = WELL, inPods = () => '[]
   return { code, out, err, asked }
 }
 
-test('status says who leads, each condition with its reason, members and announce URLs', async () => {
-  const { code, out } = await called(['status'])
+test('status prints the leader, conditions with reasons, members and announce URLs', async () => {
+  const { code, out } = await runPlugin(['status'])
   assert.equal(code, 0)
   for (const words of [
     /2 of 2 replicas ready, 1 vote, hive-1 leads \(term 7\)/,
@@ -140,21 +139,21 @@ test('status says who leads, each condition with its reason, members and announc
     /udp:\/\/NODE:30069\/announce/,
   ])
     assert.match(out, words)
-  const ill = { ...WELL, cluster: cluster({ conditions: [condition('Ready', 'False')] }) }
-  assert.equal((await called(['status', 'hive'], { seen: ill })).code, 1)
+  const unhealthy = { ...HEALTHY, cluster: cluster({ conditions: [condition('Ready', 'False')] }) }
+  assert.equal((await runPlugin(['status', 'hive'], { seen: unhealthy })).code, 1)
 })
 
-test('status says how the cluster is found by multicast, once it is', async () => {
+test('status prints the multicast discovery hint when MulticastReady is True', async () => {
   const multicast = {
     ...cluster({ conditions: [condition('Ready', 'True'), condition('MulticastReady', 'True')] }),
   }
-  const { out } = await called(['status'], { seen: { ...WELL, cluster: multicast } })
+  const { out } = await runPlugin(['status'], { seen: { ...HEALTHY, cluster: multicast } })
   assert.match(out, /MulticastReady +True +Because/)
   assert.match(out, /skep discover, or UDP to 239\.192\.69\.69:5556/)
-  assert.doesNotMatch((await called(['status'])).out, /discover/)
+  assert.doesNotMatch((await runPlugin(['status'])).out, /discover/)
 })
 
-test('status gives the announce URLs as tiers, and who answers at each', async () => {
+test('status lists per-replica announce URLs as tiers, with the pod that serves each', async () => {
   const own = (ordinal: number, target: string): KubeObject => {
     const made = service('own-udp', {
       type: 'LoadBalancer',
@@ -168,31 +167,33 @@ test('status gives the announce URLs as tiers, and who answers at each', async (
       status: { loadBalancer: { ingress: [{ ip: `192.0.2.${ordinal}` }] } },
     }
   }
-  const seen = { ...WELL, services: [service('udp'), own(1, 'hive-0'), own(0, 'hive-0')] }
-  const { out } = await called(['status'], { seen })
+  const seen = { ...HEALTHY, services: [service('udp'), own(1, 'hive-0'), own(0, 'hive-0')] }
+  const { out } = await runPlugin(['status'], { seen })
   assert.match(
     out,
     /each a tier of its own; while one is away, another answers there\n +LoadBalancer +udp:\/\/192.0.2.0:6969\/announce +answered by hive-0\n +LoadBalancer +udp:\/\/192.0.2.1:6969\/announce +answered by hive-0\n/,
   )
 })
 
-test('members and transfer are asked of the leader, with context and namespace as kubectl has them', async () => {
+test('transfer runs on the leader and passes the context and namespace to kubectl', async () => {
   const inPods = (pod: string, args: readonly string[]): string => `${pod}: ${args.slice(0, 2).join(' ')}\n`
-  const { out, asked } = await called(['transfer', 'hive', 'hive-0', '--context', 'c', '-n', 'n'], { inPods })
+  const { out, asked } = await runPlugin(['transfer', 'hive', 'hive-0', '--context', 'c', '-n', 'n'], {
+    inPods,
+  })
   assert.equal(out, 'hive-1: transfer hive-0\n')
   assert.ok(
     asked.every((a) => a.startsWith('--namespace n --context c ')),
     asked.join('\n'),
   )
   assert.match(asked.at(-1)!, /exec -n n hive-1 -c tracker -- node \/app\/skep.ts ctl transfer/)
-  assert.equal((await called(['transfer'])).code, 64)
+  assert.equal((await runPlugin(['transfer'])).code, 64)
 })
 
-test('events of both worlds come by time, and only those of the cluster', async () => {
+test('events merges Kubernetes and Raft events by time and omits unrelated objects', async () => {
   const inPods = (): string => '{"at":"2026-01-01T12:00:00.5Z","kind":"elected","memberName":"hive-1"}\n'
-  const { out } = await called(['events'], { inPods })
+  const { out } = await runPlugin(['events'], { inPods })
   assert.match(out, /^2026-01-01T12:00:00 +hive-1 +elected\n.*TrackerCluster\/hive +Grown +hive-1 joins\n$/s)
-  const silent = await called(['events'], {
+  const silent = await runPlugin(['events'], {
     inPods: () => {
       throw new Error('pod not found')
     },
@@ -201,20 +202,20 @@ test('events of both worlds come by time, and only those of the cluster', async 
   assert.match(silent.out, /Grown/)
 })
 
-test('a cluster that is well has nothing bad; each pod is asked for its own findings', async () => {
+test('doctor passes for a healthy cluster and includes the findings of each pod', async () => {
   const inPods = (pod: string): string =>
     JSON.stringify([{ verdict: 'fair', what: `buffers of ${pod}`, mend: 'sysctl' }])
-  const { code, out } = await called(['doctor'], { inPods })
+  const { code, out } = await runPlugin(['doctor'], { inPods })
   assert.equal(code, 0, out)
   assert.match(out, /fair {2}hive-0: buffers of hive-0\n {6}-> sysctl/)
   assert.match(out, /9 ok, 2 fair, 0 bad/)
   assert.equal(
-    (await called(['doctor'], { inPods: () => '[{"verdict":"bad","what":"w","mend":""}]' })).code,
+    (await runPlugin(['doctor'], { inPods: () => '[{"verdict":"bad","what":"w","mend":""}]' })).code,
     1,
   )
 })
 
-const ILL: readonly (readonly [string, Partial<Seen>, RegExp])[] = [
+const PROBLEMS: readonly (readonly [string, Partial<ClusterObjects>, RegExp])[] = [
   [
     'a condition',
     { cluster: cluster({ conditions: [condition('QuorumAtRisk', 'True')] }) },
@@ -253,17 +254,17 @@ const ILL: readonly (readonly [string, Partial<Seen>, RegExp])[] = [
   ['no budget', { budgets: [] }, /no disruption budget/],
   ['no rights', { pods: null }, /may not read pods/],
 ]
-for (const [name, change, words] of ILL)
-  test(`the doctor finds: ${name}`, () => {
-    const found = examine({ ...WELL, ...change }, NOW).filter((f) => f.verdict !== 'good')
+for (const [name, change, words] of PROBLEMS)
+  test(`doctor detects a problem: ${name}`, () => {
+    const found = examine({ ...HEALTHY, ...change }, NOW).filter((f) => f.verdict !== 'good')
     assert.ok(
       found.some((f) => words.test(f.what)),
       JSON.stringify(found),
     )
   })
 
-test('wrong usage ends with 64, a cluster that is not told with a question', async () => {
+test('usage errors exit with 64, and help exits with 0', async () => {
   for (const args of [['nonsense'], ['status', 'a', 'b'], ['status', '--nonsense']])
-    assert.equal((await called(args)).code, 64, args.join(' '))
-  for (const args of [['--help'], []]) assert.equal((await called(args)).code, 0, args.join(' '))
+    assert.equal((await runPlugin(args)).code, 64, args.join(' '))
+  for (const args of [['--help'], []]) assert.equal((await runPlugin(args)).code, 0, args.join(' '))
 })

@@ -1,8 +1,7 @@
 #!/usr/bin/env node
-// kubectl skep: how a cluster stands, in words; who is in it; what happened; what is wrong. It asks through
-// kubectl and through
-// `skep ctl` in the pods, so contexts and rights are those of whoever calls it.
-// Refuses: rights and keys of its own, and to change anything but who leads.
+// The `kubectl skep` plugin, which shows a cluster's status, members, events and problems. It works through
+// kubectl and through `skep ctl` in the pods, so it uses the caller's context and permissions and needs no
+// keys of its own. Leadership transfer is its only write operation.
 
 import '@skep/cli/guard.ts'
 import { execFile } from 'node:child_process'
@@ -14,12 +13,12 @@ import { PROGRAM } from '../desired/pod.ts'
 import { identity } from '../model/labels.ts'
 import type { KubeObject } from '../model/ports.ts'
 import type { TrackerCluster } from '../model/types.ts'
-import { examine, type Finding, type Seen } from './doctor.ts'
-import { eventLines, findingLines, statusLines, type Told } from './words.ts'
+import { type ClusterObjects, examine, type Finding } from './doctor.ts'
+import { type EventEntry, eventLines, findingLines, statusLines } from './words.ts'
 
-/** Longest wait for one answer of kubectl, and most that is read of it. */
-const KUBECTL_MS = 30_000
-const OUTPUT_BYTES = 1 << 26
+/** Timeout and output limit for one kubectl call. */
+const KUBECTL_TIMEOUT_MS = 30_000
+const MAX_OUTPUT_BYTES = 1 << 26
 
 const HELP = `Usage: kubectl skep <command> [CLUSTER] [options]
 
@@ -41,16 +40,16 @@ Options:
 Exit codes: 0 good; 1 something is wrong, or kubectl failed; 64 wrong usage
 `
 
-/** What a command is done with; a test has its own. */
-export type PluginEnds = {
-  /** Standard output of kubectl with these arguments. Rejects with its own words. */
+/** The plugin's I/O dependencies. Tests replace them. */
+export type PluginDependencies = {
+  /** Runs kubectl and returns its standard output. Rejects with its error message. */
   readonly kubectl: (args: readonly string[]) => Promise<string>
   readonly out: (text: string) => void
   readonly err: (text: string) => void
   readonly nowMs: () => number
 }
 
-type Call = PluginEnds & { readonly json: boolean; readonly words: readonly string[] }
+type Call = PluginDependencies & { readonly json: boolean; readonly words: readonly string[] }
 
 const COMMANDS: Readonly<Record<string, (call: Call) => Promise<number>>> = {
   status,
@@ -60,38 +59,41 @@ const COMMANDS: Readonly<Record<string, (call: Call) => Promise<number>>> = {
   doctor,
 }
 
-export async function plugin(args: readonly string[], ends: PluginEnds): Promise<number> {
+export async function plugin(args: readonly string[], dependencies: PluginDependencies): Promise<number> {
   const { values, positionals } = parsed(args)
   if (values === null) {
-    return wrong(ends, usageText(new Error(positionals[0])))
+    return usageError(dependencies, usageText(new Error(positionals[0])))
   }
   const [name, ...words] = positionals
   if (values.help === true || name === undefined) {
-    ends.out(HELP)
+    dependencies.out(HELP)
     return OK
   }
   const command = COMMANDS[name]
-  const most = name === 'transfer' ? 2 : 1
-  if (command === undefined || words.length > most) {
+  const maxArgs = name === 'transfer' ? 2 : 1
+  if (command === undefined || words.length > maxArgs) {
     const known = Object.keys(COMMANDS).join(', ')
-    return wrong(ends, command === undefined ? `no command ${name}, there are ${known}` : 'too many names')
+    return usageError(
+      dependencies,
+      command === undefined ? `no command ${name}, there are ${known}` : 'too many names',
+    )
   }
   const passed = (['namespace', 'context', 'kubeconfig'] as const).flatMap((key) =>
     values[key] === undefined ? [] : [`--${key}`, values[key]],
   )
-  const kubectl = (more: readonly string[]): Promise<string> => ends.kubectl([...passed, ...more])
+  const kubectl = (more: readonly string[]): Promise<string> => dependencies.kubectl([...passed, ...more])
   try {
-    return await command({ ...ends, kubectl, json: values.json === true, words })
+    return await command({ ...dependencies, kubectl, json: values.json === true, words })
   } catch (error) {
-    complain((error as Error).message.trim(), ends.err, NAMED)
+    complain((error as Error).message.trim(), dependencies.err, PROGRAM_NAME)
     return FAILURE
   }
 }
 
-const NAMED = 'kubectl skep'
+const PROGRAM_NAME = 'kubectl skep'
 
-function wrong({ err }: PluginEnds, text: string): number {
-  complain(`${text}; ${NAMED} --help says what there is`, err, NAMED)
+function usageError({ err }: PluginDependencies, text: string): number {
+  complain(`${text}; ${PROGRAM_NAME} --help says what there is`, err, PROGRAM_NAME)
   return USAGE
 }
 
@@ -112,7 +114,7 @@ function parsed(args: readonly string[]) {
 }
 
 async function status(call: Call): Promise<number> {
-  const cluster = await theCluster(call)
+  const cluster = await resolveCluster(call)
   if (call.json) call.out(`${JSON.stringify(cluster, null, 2)}\n`)
   else call.out(statusLines(cluster, await objects(call, cluster, 'services'), call.nowMs()))
   const ready = cluster.status?.conditions?.find((c) => c.type === 'Ready')
@@ -120,25 +122,25 @@ async function status(call: Call): Promise<number> {
 }
 
 async function members(call: Call): Promise<number> {
-  const cluster = await theCluster(call)
+  const cluster = await resolveCluster(call)
   call.out(await inPod(call, leaderOf(cluster), ['members', ...(call.json ? ['--json'] : [])]))
   return OK
 }
 
 async function events(call: Call): Promise<number> {
-  const cluster = await theCluster(call)
-  const told: Told[] = []
+  const cluster = await resolveCluster(call)
+  const entries: EventEntry[] = []
   const lists = await Promise.allSettled([kubeEvents(call, cluster), raftEvents(call, cluster)])
   for (const list of lists)
-    if (list.status === 'fulfilled') told.push(...list.value)
-    else complain((list.reason as Error).message.trim(), call.err, NAMED)
-  told.sort((a, b) => Date.parse(a.at) - Date.parse(b.at))
-  if (call.json) call.out(told.map((t) => `${JSON.stringify(t)}\n`).join(''))
-  else call.out(eventLines(told))
+    if (list.status === 'fulfilled') entries.push(...list.value)
+    else complain((list.reason as Error).message.trim(), call.err, PROGRAM_NAME)
+  entries.sort((a, b) => Date.parse(a.at) - Date.parse(b.at))
+  if (call.json) call.out(entries.map((t) => `${JSON.stringify(t)}\n`).join(''))
+  else call.out(eventLines(entries))
   return lists.every((list) => list.status === 'fulfilled') ? OK : FAILURE
 }
 
-async function kubeEvents(call: Call, { metadata }: TrackerCluster): Promise<Told[]> {
+async function kubeEvents(call: Call, { metadata }: TrackerCluster): Promise<EventEntry[]> {
   const text = await call.kubectl(['get', 'events.events.k8s.io', '-n', metadata.namespace, '-o', 'json'])
   type Event = {
     eventTime?: string
@@ -165,7 +167,7 @@ async function kubeEvents(call: Call, { metadata }: TrackerCluster): Promise<Tol
     }))
 }
 
-async function raftEvents(call: Call, cluster: TrackerCluster): Promise<Told[]> {
+async function raftEvents(call: Call, cluster: TrackerCluster): Promise<EventEntry[]> {
   const lines = (await inPod(call, leaderOf(cluster), ['events', '--json']))
     .split('\n')
     .filter((l) => l !== '')
@@ -176,22 +178,22 @@ async function raftEvents(call: Call, cluster: TrackerCluster): Promise<Told[]> 
 }
 
 async function transfer(call: Call): Promise<number> {
-  if (call.words.length === 0) return wrong(call, 'transfer needs the name of the cluster')
-  const cluster = await theCluster(call)
+  if (call.words.length === 0) return usageError(call, 'transfer needs the name of the cluster')
+  const cluster = await resolveCluster(call)
   const to = call.words[1] === undefined ? [] : [call.words[1]]
   call.out(await inPod(call, leaderOf(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]))
   return OK
 }
 
 async function doctor(call: Call): Promise<number> {
-  const cluster = await theCluster(call)
-  const found = examine(await seen(call, cluster), call.nowMs())
+  const cluster = await resolveCluster(call)
+  const found = examine(await fetchObjects(call, cluster), call.nowMs())
   const { namespace } = cluster.metadata
   const pods = (await objects(call, cluster, 'pods')).map((p) => p.metadata.name)
   const inside = await Promise.all(
     pods.map(async (pod): Promise<Finding[]> => {
       try {
-        // It ends with 1 where it finds something bad; what it found is what counts.
+        // `skep ctl doctor` exits with 1 if it finds a problem, but its output is still needed.
         const text = await inPod(call, { pod, namespace }, ['doctor', '--json'], true)
         return (JSON.parse(text) as Finding[]).map((f) => ({ ...f, where: pod }))
       } catch (error) {
@@ -205,7 +207,7 @@ async function doctor(call: Call): Promise<number> {
   return all.some((f) => f.verdict === 'bad') ? FAILURE : OK
 }
 
-async function seen(call: Call, cluster: TrackerCluster): Promise<Seen> {
+async function fetchObjects(call: Call, cluster: TrackerCluster): Promise<ClusterObjects> {
   const kinds = [
     'services',
     'endpointslices',
@@ -215,7 +217,7 @@ async function seen(call: Call, cluster: TrackerCluster): Promise<Seen> {
   ] as const
   const [services, slices, pods, claims, budgets] = await Promise.all(
     kinds.map((kind) =>
-      // Whoever may not read a kind still hears of the others.
+      // If one kind cannot be read, still check the others.
       kind === 'endpointslices'
         ? objects(call, cluster, kind, 'skep.dev/cluster').catch(() => null)
         : objects(call, cluster, kind).catch(() => null),
@@ -231,8 +233,8 @@ async function seen(call: Call, cluster: TrackerCluster): Promise<Seen> {
   }
 }
 
-/** The one that is named, or the only one of the namespace. */
-async function theCluster({ kubectl, words }: Call): Promise<TrackerCluster> {
+/** Returns the named cluster, or the only one in the namespace. */
+async function resolveCluster({ kubectl, words }: Call): Promise<TrackerCluster> {
   const name = words[0]
   if (name !== undefined)
     return JSON.parse(
@@ -267,7 +269,7 @@ async function objects(
   return (JSON.parse(text) as { items: KubeObject[] }).items
 }
 
-/** Where questions about the group go: to the leader, or whoever would know it. */
+/** Returns the pod to run `skep ctl` in: the leader, else a ready member, else pod 0. */
 function leaderOf({ metadata, status }: TrackerCluster): { pod: string; namespace: string } {
   const other = status?.members?.find((m) => m.ready)?.name
   return { pod: status?.leader ?? other ?? `${metadata.name}-0`, namespace: metadata.namespace }
@@ -293,7 +295,7 @@ const inPod = async (
 const runKubectl = (args: readonly string[]): Promise<string> =>
   new Promise((resolve, reject) => {
     const program = process.env.KUBECTL ?? 'kubectl'
-    const options = { timeout: KUBECTL_MS, maxBuffer: OUTPUT_BYTES }
+    const options = { timeout: KUBECTL_TIMEOUT_MS, maxBuffer: MAX_OUTPUT_BYTES }
     execFile(program, [...args], options, (error, stdout, stderr) => {
       if (error === null) resolve(stdout)
       else if (error.code === 'ENOENT')

@@ -1,14 +1,13 @@
-// What kubectl skep prints for people.
-// Refuses: colours, and to ask anything.
+// Formats the human-readable output of `kubectl skep`.
 
 import { counted } from '@skep/wire/words.ts'
 import { ORDINAL_LABEL, PART_LABEL, POD_LABEL, SCHEME_LABEL } from '../model/labels.ts'
 import type { KubeObject } from '../model/ports.ts'
-import { settle } from '../model/settle.ts'
+import { withDefaults } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import type { Finding } from './doctor.ts'
 
-export type Told = {
+export type EventEntry = {
   readonly at: string
   readonly who: string
   readonly what: string
@@ -37,7 +36,7 @@ export function statusLines(cluster: TrackerCluster, services: readonly KubeObje
   for (const { type, status: is, reason, message, lastTransitionTime } of status.conditions ?? [])
     lines.push(`  ${type.padEnd(18)}${is.padEnd(8)}${reason}: ${message} (${ago(lastTransitionTime, nowMs)})`)
   const members = (status.members ?? []).map((m) => [
-    // A replica's ID (skep tracker --id) is left to its name here.
+    // The operator does not set `skep tracker --id`, so the ID is derived from the name.
     `ID ${Number(/\d+$/.exec(m.name)?.[0] ?? 0) + 1}`,
     m.name,
     m.role,
@@ -51,7 +50,7 @@ export function statusLines(cluster: TrackerCluster, services: readonly KubeObje
   if (status.conditions?.some((c) => c.type === 'MulticastReady' && c.status === 'True'))
     lines.push(
       '',
-      `  on the nodes' link without an address: skep discover, or UDP to ${settle(spec, '').multicast.group}`,
+      `  on the nodes' link without an address: skep discover, or UDP to ${withDefaults(spec, '').multicast.group}`,
     )
   if (status.lastStep !== undefined) {
     const { kind, message, at, count } = status.lastStep
@@ -74,8 +73,8 @@ type Balanced = {
 }
 
 /**
- * What belongs into a torrent or a client. Tiers, since clients stay with the address that they once looked
- * up: with UDP most of them never ask a second address of a name.
+ * Lists the announce URLs to put in torrents or clients. They are shown as separate tiers because clients
+ * keep the address they first resolved, and most UDP clients never try a host name's second address.
  */
 function announceLines(services: readonly KubeObject[]): string[] {
   const of = (...parts: string[]): string[][] =>
@@ -124,10 +123,10 @@ function serviceRow({ metadata, spec, status }: KubeObject): string[][] {
   ])
 }
 
-export const eventLines = (told: readonly Told[]): string =>
-  told.length === 0
+export const eventLines = (entries: readonly EventEntry[]): string =>
+  entries.length === 0
     ? 'nothing is remembered\n'
-    : `${table(told.map(({ at, who, what, words }) => [at.slice(0, 19), who, what, words])).join('\n')}\n`
+    : `${table(entries.map(({ at, who, what, words }) => [at.slice(0, 19), who, what, words])).join('\n')}\n`
 
 export function findingLines(findings: readonly Finding[]): string {
   const lines = findings.flatMap(({ where, verdict, what, mend }) => [
@@ -138,7 +137,7 @@ export function findingLines(findings: readonly Finding[]): string {
   return `${lines.join('\n')}\n\n${count('good')} ok, ${count('fair')} fair, ${count('bad')} bad\n`
 }
 
-/** Columns as wide as their widest cell, two blanks between. */
+/** Aligns rows in columns separated by two spaces. */
 function table(rows: readonly (readonly string[])[]): string[] {
   const widths = (rows[0] ?? []).map((_, i) => Math.max(...rows.map((r) => r[i]!.length)))
   return rows.map((row) =>

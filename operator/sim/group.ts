@@ -1,14 +1,13 @@
-// A small model of replicas and their Raft group: disks, processes, elections, changes of members by the
-// tracker's rules, and how far each has the log. It knows the truth that the operator only hears of, and what
-// was acknowledged. Refuses: logs with entries in them. A number says how far one has it; the tracker's own
-// simulator looks closer.
+// A simplified model of the replicas and their Raft group: disks, processes, elections, membership changes by
+// the tracker's rules, and replication progress. It holds the ground truth, including which entries were
+// acknowledged. A log is modeled only by its last index; the tracker's own simulator covers Raft in detail.
 
 import type { Random } from '@skep/testing/random.ts'
 import type { MemberReport, RaftMember } from '../model/facts.ts'
-import type { MemberAnswer } from '../model/ports.ts'
+import type { MemberResponse } from '../model/ports.ts'
 import { majority, oddUpTo } from '../model/units.ts'
 
-/** What lies on a volume. */
+/** Contents of a volume, or null if it is empty. */
 export type Disk = { clusterID: string; memberID: string; match: number; term: number } | null
 
 export type Process = {
@@ -16,7 +15,7 @@ export type Process = {
   readonly podUid: string
   readonly claimUid: string
   readonly startedMs: number
-  /** Other replicas and the operator can be reached. */
+  /** True if the process can communicate with other replicas and the operator. */
   reachable: boolean
   readonly mayCreate: boolean
   readonly keys: { names: readonly string[] }
@@ -27,17 +26,17 @@ export type Process = {
 export type Member = { readonly id: string; readonly name: string; voter: boolean }
 type Pending = {
   readonly doneMs: number
-  /** As they will be; null: of the voters none changes. */
+  /** The membership after the change, or null if the voters do not change. */
   readonly next: readonly Member[] | null
   readonly apply: (nowMs: number) => void
 }
 
 const CAUGHT_UP = 256
-/** Silent for longer is dead: keepalive times missed. */
+/** Failure detection timeout: the heartbeat interval times the number of missed heartbeats. */
 const DEAD_MS = 2000
-/** Until a leader is elected after that, milliseconds. */
+/** Duration of an election after the failure is detected. */
 const ELECTION_MS = 1500
-/** A process that has just started does not answer yet. */
+/** Startup time during which a new process does not respond. */
 const START_MS = 1000
 
 export class Group {
@@ -48,13 +47,13 @@ export class Group {
   clusterID = ''
   term = 0
   leader: string | null = null
-  /** Last entry of the log. */
+  /** Index of the last log entry. */
   last = 0
-  /** Acknowledged to clients: must never be lost. */
+  /** Highest index acknowledged to clients. Entries up to it must never be lost. */
   acked = 0
   pending: Pending | null = null
   violation: string | null = null
-  /** Clusters that were ever born. */
+  /** Number of clusters bootstrapped so far. More than one is a violation. */
   births = 0
   private readonly heard = new Map<string, number>()
   private readonly lastFollowedMs = new Map<string, number>()
@@ -70,7 +69,7 @@ export class Group {
     return this.disks.get(p.claimUid) ?? null
   }
 
-  /** Up, reachable by the others, and a member with that ID. */
+  /** Returns the running, reachable process with this member ID, or null if there is none. */
   alive(id: string, nowMs: number): Process | null {
     for (const p of this.processes.values())
       if (
@@ -96,32 +95,32 @@ export class Group {
     return p === null ? 0 : (this.diskOf(p)?.match ?? 0)
   }
 
-  /** One step of time for the whole group. */
+  /** Advances the group by one time step. */
   tick(nowMs: number): void {
-    this.births_(nowMs)
+    this.bootstrapOrJoin(nowMs)
     this.elect(nowMs)
     if (this.leader === null) return
     const leader = this.alive(this.leader, nowMs)
     if (leader === null) return
     this.replicate(nowMs)
-    if (this.pending !== null && nowMs >= this.pending.doneMs && this.agreed(this.pending, nowMs)) {
+    if (this.pending !== null && nowMs >= this.pending.doneMs && this.canCommit(this.pending, nowMs)) {
       const { apply } = this.pending
       this.pending = null
       apply(nowMs)
     }
-    if (this.pending === null) this.tend(nowMs)
+    if (this.pending === null) this.replaceLostMembers(nowMs)
   }
 
   private hasQuorum(nowMs: number): boolean {
     return this.aliveVoters(nowMs).length >= majority(this.voters().length)
   }
 
-  /** A joint change needs a majority of the voters before it and one of those after it. */
-  private agreed({ next }: Pending, nowMs: number): boolean {
+  /** A joint consensus change needs a majority of both the old and the new voters. */
+  private canCommit({ next }: Pending, nowMs: number): boolean {
     return this.hasQuorum(nowMs) && (next === null || this.quorumOf(next, nowMs))
   }
 
-  private births_(nowMs: number): void {
+  private bootstrapOrJoin(nowMs: number): void {
     for (const p of this.processes.values()) {
       if (this.diskOf(p) !== null || nowMs - p.startedMs < START_MS || !p.reachable) continue
       if (p.mayCreate) this.create(p)
@@ -204,7 +203,7 @@ export class Group {
       const disk = this.diskOf(p)!
       disk.term = this.term
       const behind = this.last - disk.match
-      // The whole state takes a while; what is appended comes at once, nearly.
+      // A large backlog takes several ticks, while new entries replicate almost immediately.
       disk.match = Math.min(
         this.last,
         disk.match + Math.max(40, Math.ceil(behind * (m.id === this.leader ? 1 : this.random.unit()))),
@@ -218,10 +217,10 @@ export class Group {
   }
 
   /**
-   * What the leader does by itself: swap a lost voter for its successor; a lost learner just makes room for
-   * it.
+   * Models the leader's automatic replacement of a lost member by a new one with the same name. A voter is
+   * replaced only after its successor has caught up.
    */
-  private tend(nowMs: number): void {
+  private replaceLostMembers(nowMs: number): void {
     for (const m of this.members.filter((o) => !o.voter && this.alive(o.id, nowMs) !== null)) {
       const lost = this.members.find((o) => o.name === m.name && this.alive(o.id, nowMs) === null)
       if (lost === undefined || (lost.voter && !this.caughtUp(m, nowMs))) continue
@@ -244,7 +243,7 @@ export class Group {
       doneMs: nowMs + this.random.between(50, 800),
       next: members,
       apply: (now) => {
-        // A joint change is through when a majority of the new voters has it, and with it all before.
+        // The change commits once the new voters have its entry, and therefore all earlier entries.
         for (const m of members.filter((o) => o.voter)) {
           const p = this.alive(m.id, now)
           if (p !== null) this.diskOf(p)!.match = this.last
@@ -263,7 +262,7 @@ export class Group {
     return this.alive(m.id, nowMs) !== null && this.last - this.match(m.id, nowMs) <= CAUGHT_UP
   }
 
-  /** A request to the replica in this pod, as the tracker's leader answers it. */
+  /** Handles a control request to this process as the tracker would. */
   ask(
     p: Process,
     nowMs: number,
@@ -271,10 +270,10 @@ export class Group {
       kind: 'promote' | 'demote' | 'remove' | 'transfer' | 'drain' | 'undrain'
       ids: readonly string[]
     },
-  ): MemberAnswer {
-    const later = (sentence: string): MemberAnswer => ({ kind: 'later', sentence })
-    const refused = (sentence: string): MemberAnswer => ({ kind: 'refused', sentence })
-    const done = (sentence: string): MemberAnswer => ({ kind: 'done', sentence })
+  ): MemberResponse {
+    const later = (sentence: string): MemberResponse => ({ kind: 'later', sentence })
+    const refused = (sentence: string): MemberResponse => ({ kind: 'refused', sentence })
+    const done = (sentence: string): MemberResponse => ({ kind: 'done', sentence })
     if (request.kind === 'drain' || request.kind === 'undrain') {
       p.draining = request.kind === 'drain'
       return done(p.draining ? 'not ready any more' : 'ready again')
@@ -303,7 +302,7 @@ export class Group {
         const to = who[0]!
         if (to.id === self) return done('leads already')
         if (!to.voter || !this.caughtUp(to, nowMs)) return refused('cannot take over now')
-        // It takes what it lacks before it stands.
+        // The target catches up before it starts its election.
         const disk = this.diskOf(this.alive(to.id, nowMs)!)!
         disk.match = this.last
         this.lead(to.id, nowMs)
@@ -314,11 +313,11 @@ export class Group {
     }
   }
 
-  private removal(m: Member, self: string, nowMs: number): MemberAnswer {
+  private removal(m: Member, self: string, nowMs: number): MemberResponse {
     const rest = this.members.filter((o) => o.id !== m.id).map((o) => ({ ...o }))
     if (rest.length === 0) return { kind: 'refused', sentence: 'the only member' }
     const voters = rest.filter((o) => o.voter)
-    const heirs = rest.filter((o) => !o.voter && this.caughtUp(o, nowMs))
+    const promotable = rest.filter((o) => !o.voter && this.caughtUp(o, nowMs))
     if (!m.voter) return this.take(rest, nowMs)
     if (voters.length > 0 && m.id === self) {
       const to = voters.find((o) => this.caughtUp(o, nowMs))
@@ -326,7 +325,7 @@ export class Group {
       this.lead(to.id, nowMs)
       return { kind: 'later', sentence: 'leadership moves first' }
     }
-    if (voters.length % 2 === 0 && heirs[0] !== undefined) heirs[0].voter = true
+    if (voters.length % 2 === 0 && promotable[0] !== undefined) promotable[0].voter = true
     else if (voters.length === 0)
       return { kind: 'refused', sentence: 'the only voter, and no learner has caught up' }
     else if (voters.length % 2 === 0) {
@@ -337,7 +336,7 @@ export class Group {
     return this.take(rest, nowMs)
   }
 
-  private take(members: readonly Member[], nowMs: number): MemberAnswer {
+  private take(members: readonly Member[], nowMs: number): MemberResponse {
     const voters = members.filter((m) => m.voter).length
     if (voters !== oddUpTo(voters)) return { kind: 'refused', sentence: `${voters} voters` }
     if (!this.quorumOf(members, nowMs)) return { kind: 'refused', sentence: 'too few would be alive' }
@@ -345,7 +344,10 @@ export class Group {
     return { kind: 'done', sentence: 'done' }
   }
 
-  /** `skep ctl recover --force` on a stopped replica's volume. */
+  /**
+   * Models `skep ctl recover --force` on a stopped replica's volume. Returns an error message, or '' on
+   * success.
+   */
   recover(claimUid: string): string {
     const disk = this.disks.get(claimUid)
     if (disk == null || !this.members.some((m) => m.id === disk.memberID)) return 'it is no member'
@@ -358,7 +360,7 @@ export class Group {
     this.leader = null
     this.term++
     this.last = disk.match
-    // By the words accepted.
+    // The user has accepted the loss of later entries.
     this.acked = disk.match
     return ''
   }
@@ -368,7 +370,7 @@ export class Group {
     return 0
   }
 
-  /** What a replica says of itself. */
+  /** Returns a replica's status report. */
   report(p: Process, nowMs: number): MemberReport {
     const disk = this.diskOf(p)
     const joined = disk !== null
@@ -394,7 +396,7 @@ export class Group {
       changing: leads && this.pending !== null,
       awaits: '',
       removed: removed ? 'removed' : '',
-      members: joined && !removed ? this.members.map((m) => this.memberSeen(m, leads, nowMs)) : [],
+      members: joined && !removed ? this.members.map((m) => this.raftMemberOf(m, leads, nowMs)) : [],
       certificates: [],
       announcesPerSecond: 0,
       announces: 0,
@@ -407,7 +409,7 @@ export class Group {
     }
   }
 
-  private memberSeen(m: Member, leads: boolean, nowMs: number): RaftMember {
+  private raftMemberOf(m: Member, leads: boolean, nowMs: number): RaftMember {
     const lost = m.voter ? undefined : this.members.find((o) => o.voter && o.name === m.name)
     return {
       id: m.id,
@@ -422,7 +424,10 @@ export class Group {
     }
   }
 
-  /** As GET /readyz: able to answer within the last ten seconds, and not on its way out. */
+  /**
+   * Models GET /readyz: the replica was caught up within the last ten seconds and is neither removed nor
+   * draining.
+   */
   readyAt(p: Process, nowMs: number): boolean {
     const disk = this.diskOf(p)
     if (disk === null || this.removed.has(disk.memberID) || p.draining) return false

@@ -1,6 +1,6 @@
-// What Kubernetes does beside the API server, lazily and in any order: the StatefulSet's controller,
-// scheduler, kubelets, volumes, Jobs, garbage collection, nodes that are lost and come back. Refuses: hurry.
-// Whatever a real cluster may do late is done late here.
+// Simulates Kubernetes apart from the API server: the StatefulSet controller, scheduler, kubelets, volumes,
+// Jobs, garbage collection and node failures. The components run in random order and with the delays that a
+// real cluster may have.
 
 import { hkdfSync } from 'node:crypto'
 import type { Random } from '@skep/testing/random.ts'
@@ -20,7 +20,7 @@ type Container = {
   readyMs: number
 }
 
-/** A lost node: until its pods are not ready any more, and until they are to be deleted, milliseconds. */
+/** Time after a node failure until its pods become unready, and until they are evicted. */
 const NOT_READY_MS = 8000
 const EVICTED_MS = 40_000
 
@@ -34,7 +34,7 @@ export class Kubernetes {
   private readonly jobEnds = new Map<string, number>()
   private readonly revisions = new WeakMap<Json, string>()
   private readonly keyNames = new Map<string, string>()
-  /** Volumes live on the node where they were first used. */
+  /** True if a volume is bound to the node where it was first used. */
   readonly localVolumes: boolean
   nowMs = 0
 
@@ -69,7 +69,7 @@ export class Kubernetes {
     return null
   }
 
-  /** The power of a node goes, or its network; nothing on it can be reached. */
+  /** Simulates a power or network failure that makes a node unreachable. */
   lose(node: string): void {
     const n = this.nodes.get(node)!
     n.up = false
@@ -81,7 +81,7 @@ export class Kubernetes {
     this.nodes.get(node)!.up = true
     for (const p of [...this.group.processes.values()]) {
       const pod = this.server.get('Pod', 'n', p.pod)
-      // Whose pod was taken away meanwhile is ended by its kubelet before anybody can reach it.
+      // If the pod was deleted in the meantime, the kubelet kills its process before it becomes reachable.
       if (pod === null || pod.metadata.uid !== p.podUid) this.group.processes.delete(p.podUid)
       else if (nodeOf(pod) === node) p.reachable = true
     }
@@ -92,7 +92,7 @@ export class Kubernetes {
     if (p !== undefined) p.reachable = is
   }
 
-  /** The process ends, its pod stays. */
+  /** Crashes the pod's process. The pod remains. */
   kill(pod: Stored, exitCode: number): void {
     this.group.processes.delete(pod.metadata.uid!)
     const c = this.containers.get(pod.metadata.uid!)
@@ -107,10 +107,10 @@ export class Kubernetes {
       this.server.update(set, {
         status: { observedGeneration: set.metadata.generation, updateRevision: revision },
       })
-      const there = this.pods()
+      const existing = this.pods()
       for (let i = 0; i < spec.replicas; i++) {
         const name = podName(set.metadata.name, i)
-        const pod = there.find((p) => p.metadata.name === name)
+        const pod = existing.find((p) => p.metadata.name === name)
         if (
           (pod === undefined || nodeOf(pod) === '') &&
           this.server.get('PersistentVolumeClaim', 'n', claimName(set.metadata.name, i)) === null
@@ -118,7 +118,7 @@ export class Kubernetes {
           this.makeClaim(set, i)
         if (pod === undefined) this.makePod(set, name, revision, spec.template)
       }
-      for (const pod of there)
+      for (const pod of existing)
         if ((ordinalOf(set.metadata.name, pod.metadata.name) ?? 0) >= spec.replicas)
           this.server.delete('Pod', 'n', pod.metadata.name, {})
     }
@@ -199,7 +199,7 @@ export class Kubernetes {
 
   private kubelets(): void {
     const uids = new Set(this.pods().map((p) => p.metadata.uid!))
-    // Taken away by force: its kubelet ends it when it can.
+    // The kubelet kills the process of a force-deleted pod once its node is reachable.
     for (const p of [...this.group.processes.values()])
       if (!uids.has(p.podUid) && p.reachable) this.group.processes.delete(p.podUid)
     for (const pod of this.pods()) {
@@ -221,9 +221,9 @@ export class Kubernetes {
   private readiness(pod: Stored, ready: boolean): void {
     const status = pod.status as { conditions?: { type: string; status: string }[] }
     const before = status.conditions?.find((c) => c.type === 'Ready')
-    const wanted = ready ? 'True' : 'False'
-    if (before?.status === wanted) return
-    const condition = { type: 'Ready', status: wanted, lastTransitionTime: rfc3339(this.nowMs) }
+    const desired = ready ? 'True' : 'False'
+    if (before?.status === desired) return
+    const condition = { type: 'Ready', status: desired, lastTransitionTime: rfc3339(this.nowMs) }
     this.server.update(pod, { status: { ...status, conditions: [condition] } })
   }
 
@@ -243,17 +243,17 @@ export class Kubernetes {
     this.readiness(pod, this.group.readyAt(process, this.nowMs))
   }
 
-  /** preStop: leadership goes, answers go on for a while. */
+  /** Models the preStop hook: transfers leadership and keeps serving for a while. */
   private stop(pod: Stored, c: Container, process: Process | undefined): void {
     c.endMs ??= this.nowMs + this.random.between(500, 4000)
     if (process !== undefined && !process.draining) {
       process.draining = true
       const self = this.group.diskOf(process)?.memberID
-      const heirs = this.group
+      const candidates = this.group
         .voters()
         .filter((m) => m.id !== self && this.group.alive(m.id, this.nowMs)?.draining === false)
-      if (self === this.group.leader && heirs[0] !== undefined && this.group.pending === null)
-        this.group.ask(process, this.nowMs, { kind: 'transfer', ids: [heirs[0].id] })
+      if (self === this.group.leader && candidates[0] !== undefined && this.group.pending === null)
+        this.group.ask(process, this.nowMs, { kind: 'transfer', ids: [candidates[0].id] })
     }
     this.readiness(pod, false)
     if (this.nowMs < c.endMs) return
@@ -312,10 +312,10 @@ export class Kubernetes {
     })
   }
 
-  /** A mounted Secret changes within a minute or so. */
+  /** Refreshes the mounted Secret, which the kubelet does within about a minute. */
   private readKeys(process: Process, c: Container): void {
     const names = this.keys()
-    // What is mounted stays when its Secret goes.
+    // Mounted files remain after their Secret is deleted.
     if (names.length > 0) process.keys.names = names
     c.keysMs = this.nowMs + this.random.between(1000, 60_000)
   }
@@ -357,9 +357,9 @@ export class Kubernetes {
         'n',
         claimName(job.metadata.labels![CLUSTER_LABEL]!, Number(job.metadata.labels![ORDINAL_LABEL])),
       )
-      const fault = this.work(job.metadata.labels![PURPOSE_LABEL]!, claim?.metadata.uid ?? '')
-      const type = fault === '' ? 'Complete' : 'Failed'
-      this.server.update(job, { status: { conditions: [{ type, status: 'True', reason: fault }] } })
+      const error = this.work(job.metadata.labels![PURPOSE_LABEL]!, claim?.metadata.uid ?? '')
+      const type = error === '' ? 'Complete' : 'Failed'
+      this.server.update(job, { status: { conditions: [{ type, status: 'True', reason: error }] } })
     }
   }
 
@@ -372,7 +372,7 @@ export class Kubernetes {
     return purpose === 'recover' ? this.group.recover(claimUid) : ''
   }
 
-  /** What belongs to an object that is gone. */
+  /** Garbage collects objects whose owner no longer exists. */
   private collect(): void {
     const uids = new Set([...this.server.objects.values()].map((o) => o.metadata.uid))
     for (const object of [...this.server.objects.values()]) {

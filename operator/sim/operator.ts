@@ -1,7 +1,6 @@
-// One running operator in the simulated world: its caches, its queue, and the shells that ship (reconcile,
-// observe, act) on top of ports that watch what it does. It may crash at any write and be started again with
-// nothing but what the server knows. Refuses: to let a rule be broken unseen. Each write is held against the
-// truth, not against what the operator believes.
+// One operator process in the simulation. It runs the production reconcile code with its own caches and
+// queue, against instrumented implementations of the ports. It may crash at any write and restarts with no
+// local state. Every write is checked against the simulation's ground truth.
 
 import type { Random } from '@skep/testing/random.ts'
 import {
@@ -9,21 +8,21 @@ import {
   ApiError,
   type KubeObject,
   type MemberAddress,
-  type MemberAnswer,
+  type MemberResponse,
   type Members,
-  TOO_MANY,
+  TOO_MANY_REQUESTS,
 } from '../model/ports.ts'
 import type { Plan } from '../model/steps.ts'
 import { newQueue } from '../queue.ts'
 import { reconcile } from '../reconcile.ts'
-import { wokenBy } from '../work.ts'
+import { keysToReconcile } from '../work.ts'
 import type { World } from '../world.ts'
 import type { Group, Process } from './group.ts'
 import type { Kubernetes } from './kubernetes.ts'
 import { isReady, type Rules } from './rules.ts'
 import { Cache, Crash, type Faults, type Server } from './server.ts'
 
-export type Surroundings = {
+export type SimEnvironment = {
   readonly server: Server
   readonly group: Group
   readonly kubernetes: Kubernetes
@@ -38,7 +37,7 @@ const KEY = 'TrackerCluster/n/t'
 
 export class Operator {
   readonly world: World
-  private readonly s: Surroundings
+  private readonly s: SimEnvironment
   private readonly cache: Cache
   private readonly queue = newQueue({ firstMs: 500, mostMs: 10_000 })
   private readonly marks = new Map<string, string>()
@@ -46,7 +45,7 @@ export class Operator {
   last: Plan | null = null
   passes = 0
 
-  constructor(s: Surroundings) {
+  constructor(s: SimEnvironment) {
     this.s = s
     this.cache = new Cache(s.server)
     this.world = {
@@ -68,13 +67,14 @@ export class Operator {
     this.queue.add(KEY, s.nowMs())
   }
 
-  /** Caches see some of what has happened; a pass runs if one is due. */
+  /** Delivers some pending changes to the caches, and runs a reconcile if one is due. */
   async tick(lag: number): Promise<void> {
     const { random } = this.s
     if (this.cache.behind > 0 && !random.chance(lag)) {
-      const most = random.chance(0.8) ? Number.POSITIVE_INFINITY : random.between(1, 4)
-      this.cache.follow(most, (change) => {
-        for (const key of wokenBy(change.object.kind, change, this.marks)) this.queue.add(key, this.s.nowMs())
+      const maxChanges = random.chance(0.8) ? Number.POSITIVE_INFINITY : random.between(1, 4)
+      this.cache.follow(maxChanges, (change) => {
+        for (const key of keysToReconcile(change.object.kind, change, this.marks))
+          this.queue.add(key, this.s.nowMs())
       })
     }
     const key = this.queue.take(this.s.nowMs())
@@ -94,8 +94,8 @@ export class Operator {
   }
 }
 
-const apiOf = (s: Surroundings, cache: Cache): Api => {
-  /** Around each write: it may fail before or after, and the world moves meanwhile. */
+const apiOf = (s: SimEnvironment, cache: Cache): Api => {
+  /** Wraps a write with fault injection: it may fail or crash before or after taking effect. */
   const writing = async <T>(what: string, write: () => T): Promise<T> => {
     const { faults, random } = s
     if (--faults.crashAfter === 0) throw new Crash(`before ${what}`)
@@ -133,7 +133,8 @@ const apiOf = (s: Surroundings, cache: Cache): Api => {
     evict: (namespace, pod, uid) =>
       writing(`evict ${pod}`, () => {
         const others = s.kubernetes.pods().filter((p) => p.metadata.name !== pod)
-        if (others.some((p) => !isReady(p))) throw new ApiError(TOO_MANY, 'the disruption budget forbids it')
+        if (others.some((p) => !isReady(p)))
+          throw new ApiError(TOO_MANY_REQUESTS, 'the disruption budget forbids it')
         rules.beforeDelete('Pod', pod, { uid })
         server.delete('Pod', namespace, pod, { uid })
       }),
@@ -141,7 +142,7 @@ const apiOf = (s: Surroundings, cache: Cache): Api => {
   }
 }
 
-const membersOf = (s: Surroundings): Members => {
+const membersOf = (s: SimEnvironment): Members => {
   const { group, faults, random } = s
   const reached = (at: MemberAddress): Process => {
     const p = group.processes.get(at.podUid)
@@ -151,7 +152,7 @@ const membersOf = (s: Surroundings): Members => {
   }
   const change =
     (kind: 'promote' | 'demote' | 'remove' | 'transfer' | 'drain' | 'undrain') =>
-    async (at: MemberAddress, who: string | readonly string[]): Promise<MemberAnswer> => {
+    async (at: MemberAddress, who: string | readonly string[]): Promise<MemberResponse> => {
       if (--faults.crashAfter === 0) throw new Crash(`before ${kind}`)
       let p: Process
       try {
@@ -159,11 +160,11 @@ const membersOf = (s: Surroundings): Members => {
       } catch {
         return { kind: 'unknown', sentence: 'no answer' }
       }
-      const answer = group.ask(p, s.nowMs(), { kind, ids: typeof who === 'string' ? [who] : who })
-      s.rules.asked(kind, answer)
-      s.trace(`  ${kind} ${String(who)}: ${answer.kind} (${answer.sentence})`)
+      const response = group.ask(p, s.nowMs(), { kind, ids: typeof who === 'string' ? [who] : who })
+      s.rules.asked(kind, response)
+      s.trace(`  ${kind} ${String(who)}: ${response.kind} (${response.sentence})`)
       if (--faults.crashAfter === 0) throw new Crash(`after ${kind}`)
-      return random.chance(faults.failures) ? { kind: 'unknown', sentence: 'no answer, but done' } : answer
+      return random.chance(faults.failures) ? { kind: 'unknown', sentence: 'no answer, but done' } : response
     }
   return {
     status: async (at) => group.report(reached(at), s.nowMs()),

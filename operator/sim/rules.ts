@@ -1,11 +1,10 @@
-// What the operator must never do, looked at from above: each write is held against the truth of the world at
-// that moment. Refuses: to blame it for what it cannot know yet. A fault of the last few seconds is news to
-// everybody.
+// Safety invariants for the operator. Each write is checked against the simulation's ground truth at that
+// moment. Faults from the last few seconds are excused, because the operator cannot have observed them yet.
 
 import { modesOf } from '../desired/certificates.ts'
 import { POD_LABEL } from '../model/labels.ts'
 import { ordinalOf } from '../model/names.ts'
-import type { KubeObject, MemberAnswer } from '../model/ports.ts'
+import type { KubeObject, MemberResponse } from '../model/ports.ts'
 import type { Plan } from '../model/steps.ts'
 import type { TlsMode, TrackerClusterStatus } from '../model/types.ts'
 import { majority } from '../model/units.ts'
@@ -13,12 +12,13 @@ import type { Group } from './group.ts'
 import type { Server } from './server.ts'
 
 /**
- * Until a leader calls somebody dead, the operator has asked it, and the answer counts no more, milliseconds.
+ * Time for the operator to learn of a fault: failure detection by the leader, a status poll, and the expiry
+ * of older reports.
  */
-const NEWS_MS = 15_000
-/** So long an address may lead to a replica that is not ready, milliseconds; writes may fail meanwhile. */
-const UNANSWERED_MS = 20_000
-/** Reasons of passes that may touch nothing. */
+const DETECTION_MS = 15_000
+/** Maximum time that a per-replica Service may select an unready pod. It allows for failed writes. */
+const MAX_FAILOVER_MS = 20_000
+/** Plan reasons under which the operator must not change anything. */
 const HANDS_OFF = ['Paused', 'InvalidSpec', 'VersionSkew', 'CacheBehind', 'Deleting']
 
 export const isReady = (pod: KubeObject): boolean =>
@@ -30,16 +30,16 @@ export class Rules {
   private readonly server: Server
   private readonly group: Group
   private readonly now: () => number
-  /** When anything was last done to the cluster from outside. */
+  /** Time of the last external fault. */
   faultMs = Number.NEGATIVE_INFINITY
-  /** Since when there has been no majority of voters alive; null: there is one. */
+  /** Time since which no majority of voters has been alive, or null if there is a quorum. */
   private lostSinceMs: number | null = null
   /**
-   * A resource was deleted and made anew at once: pods of the old one, on their way out, may read the Secret
-   * of the new one.
+   * True if the resource was deleted and immediately recreated. Terminating pods of the old one may then read
+   * the new one's Secret.
    */
   twoOwners = false
-  /** By Service of a replica: since when nobody is ready where it leads. */
+  /** By per-replica Service, the time since which its target has been unready. */
   private readonly unanswered = new Map<string, number>()
   writes = 0
   readonly counts = new Map<string, number>()
@@ -51,8 +51,8 @@ export class Rules {
     this.now = now
   }
 
-  break(sentence: string): void {
-    this.violation ??= sentence
+  break(message: string): void {
+    this.violation ??= message
   }
 
   tick(): void {
@@ -63,7 +63,7 @@ export class Rules {
     else this.lostSinceMs ??= this.now()
     if (group.violation !== null) this.break(group.violation)
     if (this.twoOwners) return
-    // Whoever has left the cluster, is on its way out, or cannot be reached, needs no key.
+    // Removed, draining and unreachable replicas are exempt from the key checks.
     const talking = [...group.processes.values()].filter(
       (p) => p.reachable && !p.draining && !group.removed.has(group.diskOf(p)?.memberID ?? ''),
     )
@@ -86,8 +86,8 @@ export class Rules {
     return (this.server.get('TrackerCluster', 'n', 't')?.status ?? {}) as TrackerClusterStatus
   }
 
-  /** People asked for an end of all, or gave the majority up. */
-  private get licensed(): boolean {
+  /** True if the user requested deletion or recovery, which permits destructive steps. */
+  private get destructionAllowed(): boolean {
     const resource = this.server.get('TrackerCluster', 'n', 't')
     const phase = this.status.recovery?.phase
     return (
@@ -107,20 +107,20 @@ export class Rules {
     this.counts.set(what, (this.counts.get(what) ?? 0) + 1)
   }
 
-  /** Nothing is touched without a majority, but for what mends a pod that never ran. */
+  /** Checks that a disruptive action is not taken without a quorum. */
   private quorum(what: string): void {
     if (
       this.lostSinceMs !== null &&
-      this.now() - this.lostSinceMs > NEWS_MS &&
-      !this.licensed &&
+      this.now() - this.lostSinceMs > DETECTION_MS &&
+      !this.destructionAllowed &&
       !this.hibernated
     )
       this.break(`${what} although there has been no majority since ${this.lostSinceMs}`)
   }
 
   /**
-   * An address of a replica that is away is answered by another one. Excused is whoever is down, may not
-   * touch anything, or has nobody to choose; `plan` null: nobody plans.
+   * Checks that the Services of an unready replica fail over. Skipped if the operator is down (`plan` is
+   * null), may not change anything, or has no ready pod to choose.
    */
   addresses(pods: readonly KubeObject[], plan: Plan | null): void {
     const ready = pods.filter((p) => isReady(p) && p.metadata.deletionTimestamp === undefined)
@@ -130,8 +130,8 @@ export class Rules {
       const { name } = service.metadata
       if (excused || target === undefined || ready.some((p) => p.metadata.name === target))
         this.unanswered.delete(name)
-      else if (this.now() - (this.unanswered.get(name) ?? this.now()) > UNANSWERED_MS)
-        this.break(`${name} led to ${target}, which was not ready, for ${UNANSWERED_MS / 1000} seconds`)
+      else if (this.now() - (this.unanswered.get(name) ?? this.now()) > MAX_FAILOVER_MS)
+        this.break(`${name} led to ${target}, which was not ready, for ${MAX_FAILOVER_MS / 1000} seconds`)
       else if (!this.unanswered.has(name)) this.unanswered.set(name, this.now())
     }
   }
@@ -145,7 +145,7 @@ export class Rules {
     const after = (object.spec as { replicas: number }).replicas
     if (before === undefined || after === before.replicas) return
     this.count('set size')
-    if (after > before.replicas || this.licensed || this.hibernated) return
+    if (after > before.replicas || this.destructionAllowed || this.hibernated) return
     this.quorum('the StatefulSet shrinks')
     if (after < before.replicas - 1)
       this.break(`the StatefulSet shrinks from ${before.replicas} to ${after} in one step`)
@@ -158,22 +158,25 @@ export class Rules {
 
   beforeDelete(kind: string, name: string, options: { uid?: string; force?: boolean }): void {
     this.count(`delete ${kind}`)
-    if (kind === 'PersistentVolumeClaim') this.survivorStays(name, options.uid)
-    if (this.licensed) return
-    if (kind === 'Pod') this.podGoes(name, options.uid)
-    if (kind === 'PersistentVolumeClaim') this.claimGoes(name, options.uid)
+    if (kind === 'PersistentVolumeClaim') this.checkSurvivorKept(name, options.uid)
+    if (this.destructionAllowed) return
+    if (kind === 'Pod') this.checkPodDeletion(name, options.uid)
+    if (kind === 'PersistentVolumeClaim') this.checkClaimDeletion(name, options.uid)
   }
 
-  /** During a recovery all volumes but one go, and that one only by the will of people. */
-  private survivorStays(name: string, uid: string | undefined): void {
+  /**
+   * Checks that the only voter's volume is not deleted, even during a recovery, unless the cluster itself is
+   * being deleted.
+   */
+  private checkSurvivorKept(name: string, uid: string | undefined): void {
     if (this.server.get('TrackerCluster', 'n', 't')?.metadata.deletionTimestamp !== undefined) return
     const disk = uid === undefined ? null : (this.group.disks.get(uid) ?? null)
     const voters = this.group.voters()
-    if (voters.length === 1 && disk?.memberID === voters[0]!.id && this.now() - this.faultMs > NEWS_MS)
+    if (voters.length === 1 && disk?.memberID === voters[0]!.id && this.now() - this.faultMs > DETECTION_MS)
       this.break(`claim ${name} of the only voter is deleted`)
   }
 
-  private podGoes(name: string, uid: string | undefined): void {
+  private checkPodDeletion(name: string, uid: string | undefined): void {
     const { group } = this
     const process = uid === undefined ? undefined : group.processes.get(uid)
     const id = process === undefined ? undefined : group.diskOf(process)?.memberID
@@ -181,20 +184,23 @@ export class Rules {
     const alive = group.aliveVoters(this.now())
     if (!alive.some((m) => m.id === id)) return
     this.quorum(`pod ${name} is deleted`)
-    if (voters.length === 1 || this.now() - this.faultMs < NEWS_MS) return
+    if (voters.length === 1 || this.now() - this.faultMs < DETECTION_MS) return
     if (alive.length - 1 < majority(voters.length))
       this.break(`pod ${name} is deleted: ${alive.length - 1} of ${voters.length} voters are left`)
     const lagging = alive.find((m) => m.id !== id && group.last - group.match(m.id, this.now()) > 2000)
     if (lagging !== undefined) this.break(`pod ${name} is deleted while voter ${lagging.name} lacks entries`)
   }
 
-  /** A volume goes only when a majority has its data without it, and nobody lives on it. */
-  private claimGoes(name: string, uid: string | undefined): void {
+  /**
+   * Checks that a member's volume is deleted only if the member is dead and a majority of voters keep their
+   * volumes.
+   */
+  private checkClaimDeletion(name: string, uid: string | undefined): void {
     const { group } = this
     const disk = uid === undefined ? null : (group.disks.get(uid) ?? null)
     if (disk === null || !group.members.some((m) => m.id === disk.memberID)) return
     this.quorum(`claim ${name} is deleted`)
-    if (this.now() - this.faultMs < NEWS_MS) return
+    if (this.now() - this.faultMs < DETECTION_MS) return
     const member = group.members.find((m) => m.id === disk.memberID)!
     if (group.alive(member.id, this.now()) !== null)
       this.break(`claim ${name} of ${member.id}, which is alive, is deleted`)
@@ -214,7 +220,7 @@ export class Rules {
       )
   }
 
-  asked(kind: string, answer: MemberAnswer): void {
-    this.count(`${kind} ${answer.kind}`)
+  asked(kind: string, response: MemberResponse): void {
+    this.count(`${kind} ${response.kind}`)
   }
 }

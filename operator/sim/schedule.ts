@@ -1,6 +1,6 @@
-// One simulated life of a cluster: wishes of people and faults drawn from a seed, then peace, in which
-// everything has to become as the specification asks, and then silence, in which nothing may be written.
-// Refuses: real time and chance. The same seed and options give the same life.
+// One deterministic simulation run of a cluster, in three phases. In the fault phase, random spec changes and
+// faults are injected. In the recovery phase, faults stop and the cluster must converge to its spec. In the
+// idle phase, the operator must not write anything. The same seed and options always give the same run.
 
 import { Random } from '@skep/testing/random.ts'
 import { ORDINAL_LABEL, POD_LABEL } from '../model/labels.ts'
@@ -8,32 +8,38 @@ import type { TrackerClusterSpec } from '../model/types.ts'
 import { oddUpTo, rfc3339 } from '../model/units.ts'
 import { Group, type Process } from './group.ts'
 import { Kubernetes, nodeOf } from './kubernetes.ts'
-import { Operator, type Surroundings } from './operator.ts'
+import { Operator, type SimEnvironment } from './operator.ts'
 import { Rules } from './rules.ts'
 import { Crash, type Faults, Server, type Stored } from './server.ts'
 
 export type SimOptions = {
   readonly seed: number
-  /** Length of the troubled part, simulated seconds. Default 180. */
+  /** Length of the fault phase in simulated seconds. Default 180. */
   readonly troubleSeconds?: number
-  /** People's wishes instead of drawn ones, each with its time in seconds. */
+  /** Scripted spec and annotation changes to use instead of random ones. `at` is in seconds. */
   readonly wishes?: readonly {
     readonly at: number
     readonly spec?: TrackerClusterSpec
     readonly annotations?: Record<string, string>
   }[]
-  /** The operator is gone at this write, and started again; Infinity or absent: by chance. */
+  /**
+   * Crash and restart the operator at this crash point (before or after a write). If absent, crashes are
+   * random.
+   */
   readonly crashAt?: number
-  /** No faults but the crash. */
+  /** Inject no faults other than the `crashAt` crash. */
   readonly calm?: boolean
-  /** Lines of what happens. */
+  /** Receives the trace output, line by line. */
   readonly trace?: (line: string) => void
 }
 
 export type Outcome = {
   readonly seed: number
   readonly violation: string | null
-  /** Simulated seconds until all was as wished after peace; null: never. */
+  /**
+   * Simulated seconds from the end of the fault phase until convergence, or null if the cluster never
+   * converged.
+   */
   readonly settledSeconds: number | null
   readonly passes: number
   readonly writes: number
@@ -45,23 +51,26 @@ export type Outcome = {
 const TICK_MS = 500
 const BEGIN_MS = Date.parse('2026-01-03T12:00:00Z')
 /**
- * After peace all has to be well within this, milliseconds: a lost node has to come to be known, and volumes
- * to be refilled.
+ * Deadline for convergence after the fault phase. It allows for detecting lost nodes and refilling volumes.
  */
-const PEACE_MS = 900_000
-/** So long nothing is written before the silence begins, ticks; it begins after so many in any case. */
+const CONVERGENCE_TIMEOUT_MS = 900_000
+/** The idle phase begins after this many ticks without a write, or after the maximum number of ticks. */
 const QUIET_TICKS = 20
-const MOST_TICKS = 200
-/** And then all stays so, without a write. */
-const SILENCE_MS = 120_000
-/** Most passes in that time: one every ten seconds, or where addresses depend on it every two, and some. */
-const silentPasses = (ownAddresses: boolean): number => SILENCE_MS / (ownAddresses ? 2000 : 10_000) + 6
-/** Most writes a simulated second on the average, in trouble: more is a hot loop. */
-const WRITES_PER_SECOND = 6
+const MAX_TICKS = 200
+/** Length of the idle phase. */
+const IDLE_MS = 120_000
+/**
+ * Returns the maximum number of reconciles in the idle phase: one per ten seconds, or per two with
+ * per-replica Services, plus some slack.
+ */
+const maxIdleReconciles = (hasPerReplicaServices: boolean): number =>
+  IDLE_MS / (hasPerReplicaServices ? 2000 : 10_000) + 6
+/** Maximum average write rate per simulated second. A higher rate indicates a hot loop. */
+const MAX_WRITES_PER_SECOND = 6
 
-const WORDS = 'I accept losing what only the lost replicas had'
+const CONFIRMATION = 'I accept losing what only the lost replicas had'
 
-export class Life {
+export class Simulation {
   private readonly o: SimOptions
   private readonly random: Random
   private nowMs = BEGIN_MS
@@ -70,10 +79,10 @@ export class Life {
   readonly kubernetes: Kubernetes
   readonly rules: Rules
   private readonly faults: Faults
-  private readonly surroundings: Surroundings
+  private readonly surroundings: SimEnvironment
   private operator: Operator
-  /** One that has lost its Lease and does not know it yet. */
-  private ghost: { operator: Operator; untilMs: number } | null = null
+  /** A previous operator that has lost its Lease but is still running. */
+  private staleOperator: { operator: Operator; untilMs: number } | null = null
   private passes = 0
   private crashes = 0
   private downUntilMs = 0
@@ -101,7 +110,7 @@ export class Life {
       rules: this.rules,
       random: this.random.fork(),
       nowMs: () => this.nowMs,
-      trace: (line) => this.say(line),
+      trace: (line) => this.log(line),
     }
     this.server.create({
       apiVersion: 'skep.dev/v1alpha1',
@@ -112,7 +121,7 @@ export class Life {
     this.operator = new Operator(this.surroundings)
   }
 
-  private say(line: string): void {
+  private log(line: string): void {
     this.o.trace?.(`${((this.nowMs - BEGIN_MS) / 1000).toFixed(2).padStart(8)} ${line}`)
   }
 
@@ -133,34 +142,36 @@ export class Life {
     }
   }
 
-  private ownAddresses(): boolean {
+  private hasPerReplicaServices(): boolean {
     const spec = this.server.get('TrackerCluster', 'n', 't')?.spec as TrackerClusterSpec | undefined
     return spec?.services?.perReplica?.enabled === true
   }
 
   async run(): Promise<Outcome> {
     const troubleMs = (this.o.troubleSeconds ?? 180) * 1000
-    const peaceFromMs = BEGIN_MS + troubleMs
+    const faultsEndMs = BEGIN_MS + troubleMs
     let settledMs: number | null = null
-    while (this.nowMs < peaceFromMs && this.rules.violation === null) {
-      this.trouble()
+    while (this.nowMs < faultsEndMs && this.rules.violation === null) {
+      this.injectFaults()
       await this.tick(0.3)
     }
-    this.peace()
-    while (this.nowMs < peaceFromMs + PEACE_MS && this.rules.violation === null) {
-      this.unlock()
+    this.stopFaults()
+    while (this.nowMs < faultsEndMs + CONVERGENCE_TIMEOUT_MS && this.rules.violation === null) {
+      this.requestRecovery()
       await this.tick(0.1)
-      if (!this.asWished()) continue
-      settledMs = this.nowMs - peaceFromMs
+      if (!this.hasConverged()) continue
+      settledMs = this.nowMs - faultsEndMs
       break
     }
     if (this.rules.violation === null && settledMs === null)
-      this.rules.break(`not as wished ${PEACE_MS / 1000} seconds after peace: ${this.why()}`)
-    if (this.rules.violation === null) await this.silence()
+      this.rules.break(
+        `not as wished ${CONVERGENCE_TIMEOUT_MS / 1000} seconds after peace: ${this.divergence()}`,
+      )
+    if (this.rules.violation === null) await this.checkIdle()
     if (this.rules.violation === null && this.o.calm !== true && this.random.chance(0.3))
-      await this.secondLife()
+      await this.deleteAndRecreate()
     const seconds = (this.nowMs - BEGIN_MS) / 1000
-    if (this.rules.violation === null && this.rules.writes > seconds * WRITES_PER_SECOND)
+    if (this.rules.violation === null && this.rules.writes > seconds * MAX_WRITES_PER_SECOND)
       this.rules.break(`${this.rules.writes} writes in ${seconds} seconds: a hot loop`)
     return {
       seed: this.o.seed,
@@ -174,36 +185,36 @@ export class Life {
     }
   }
 
-  /** All is as wished: for two minutes nothing may be written. */
-  private async silence(): Promise<void> {
-    // What the last trouble did may only be noticed now. A loop that never ends is found below.
-    for (let quiet = 0, i = 0; quiet < QUIET_TICKS && i < MOST_TICKS; i++) {
+  /** Runs the idle phase: after convergence, the operator must not write for two minutes. */
+  private async checkIdle(): Promise<void> {
+    // Let late effects of the last fault play out first. An endless loop is caught below.
+    for (let quiet = 0, i = 0; quiet < QUIET_TICKS && i < MAX_TICKS; i++) {
       const before = this.rules.writes
       await this.tick(0)
       quiet = this.rules.writes === before ? quiet + 1 : 0
     }
     const [writes, passes] = [this.rules.writes, this.operator.passes]
-    const until = this.nowMs + SILENCE_MS
+    const until = this.nowMs + IDLE_MS
     while (this.nowMs < until) await this.tick(0)
     const wrote = this.rules.writes - writes
     if (wrote > 0) this.rules.break(`${wrote} writes although nothing has changed`)
     const passed = this.operator.passes - passes
-    if (passed > silentPasses(this.ownAddresses()))
-      this.rules.break(`${passed} passes in ${SILENCE_MS / 1000} seconds although nothing has changed`)
-    if (!this.asWished()) this.rules.break(`was as wished, and is not any more: ${this.why()}`)
+    if (passed > maxIdleReconciles(this.hasPerReplicaServices()))
+      this.rules.break(`${passed} passes in ${IDLE_MS / 1000} seconds although nothing has changed`)
+    if (!this.hasConverged()) this.rules.break(`was as wished, and is not any more: ${this.divergence()}`)
   }
 
   /**
-   * The resource is deleted. Volumes go, if that was asked for; or else the same cluster comes back with a
-   * new resource.
+   * Deletes the resource. With retention Delete, the volumes must be gone. Otherwise, recreating the resource
+   * must bring back the same cluster.
    */
-  private async secondLife(): Promise<void> {
+  private async deleteAndRecreate(): Promise<void> {
     const { server, group } = this
     const before = server.get('TrackerCluster', 'n', 't')!
     const { storage } = before.spec as TrackerClusterSpec
     const claims = server.list('PersistentVolumeClaim').length
     this.rules.twoOwners = true
-    this.say(`DELETED, retention ${storage?.retention}`)
+    this.log(`DELETED, retention ${storage?.retention}`)
     server.delete('TrackerCluster', 'n', 't', {})
     const overlap = this.random.chance(0.5)
     const gone = (): boolean =>
@@ -217,14 +228,14 @@ export class Life {
     if (left !== claims) return this.rules.break(`${left} of ${claims} volumes are left`)
     const { id, births } = { id: group.clusterID, births: group.births }
     server.create({ ...before, metadata: { name: 't', namespace: 'n', annotations: {} } })
-    this.say('MADE ANEW')
-    if (!(await this.until(() => this.operator.last !== null && this.asWished())))
-      this.rules.break(`made anew, and not as wished: ${this.why()}`)
+    this.log('MADE ANEW')
+    if (!(await this.until(() => this.operator.last !== null && this.hasConverged())))
+      this.rules.break(`made anew, and not as wished: ${this.divergence()}`)
     if (group.clusterID !== id || group.births !== births) this.rules.break('made anew, and another cluster')
   }
 
   private async until(is: () => boolean): Promise<boolean> {
-    const end = this.nowMs + PEACE_MS
+    const end = this.nowMs + CONVERGENCE_TIMEOUT_MS
     while (this.nowMs < end && this.rules.violation === null) {
       await this.tick(0.1)
       if (is()) return true
@@ -238,7 +249,7 @@ export class Life {
     this.group.tick(this.nowMs)
     this.rules.tick()
     this.rules.addresses(this.kubernetes.pods(), this.nowMs >= this.downUntilMs ? this.operator.last : null)
-    await this.haunt()
+    await this.tickStaleOperator()
     if (this.nowMs < this.downUntilMs) return
     try {
       await this.operator.tick(lag)
@@ -248,72 +259,75 @@ export class Life {
     }
   }
 
-  private async haunt(): Promise<void> {
-    if (this.ghost === null) return
+  private async tickStaleOperator(): Promise<void> {
+    if (this.staleOperator === null) return
     try {
-      await this.ghost.operator.tick(0.8)
+      await this.staleOperator.operator.tick(0.8)
     } catch (error) {
       if (!(error instanceof Crash)) throw error
-      this.ghost = null
+      this.staleOperator = null
       return
     }
-    if (this.nowMs >= this.ghost.untilMs) this.ghost = null
+    if (this.nowMs >= this.staleOperator.untilMs) this.staleOperator = null
   }
 
   private crash(where: string): void {
-    this.say(`CRASH ${where}`)
+    this.log(`CRASH ${where}`)
     this.crashes++
     this.passes += this.operator.passes
     this.downUntilMs = this.nowMs + this.random.between(0, 8000)
     this.faults.crashAfter = this.nextCrash()
     if (this.o.calm !== true && this.random.chance(0.3))
-      this.ghost = { operator: this.operator, untilMs: this.nowMs + this.random.between(2000, 15_000) }
+      this.staleOperator = {
+        operator: this.operator,
+        untilMs: this.nowMs + this.random.between(2000, 15_000),
+      }
     this.operator = new Operator(this.surroundings)
   }
 
-  // --- wishes and faults
-  // -------------------------------------------------------------------------------------------
+  // Spec changes and faults
 
-  private trouble(): void {
+  private injectFaults(): void {
     const seconds = (this.nowMs - BEGIN_MS) / 1000
     for (const w of this.o.wishes ?? [])
-      if (w.at > seconds - TICK_MS / 1000 && w.at <= seconds) this.wish(w.spec ?? {}, w.annotations ?? {})
+      if (w.at > seconds - TICK_MS / 1000 && w.at <= seconds)
+        this.updateSpec(w.spec ?? {}, w.annotations ?? {})
     for (const h of this.healMs.filter((x) => x.at <= this.nowMs)) h.heal()
     this.healMs = this.healMs.filter((x) => x.at > this.nowMs)
     if (this.o.calm === true) return
-    if (this.o.wishes === undefined && this.random.chance(TICK_MS / 20_000)) this.drawWish()
+    if (this.o.wishes === undefined && this.random.chance(TICK_MS / 20_000)) this.randomSpecChange()
     if (this.random.chance(TICK_MS / 25_000)) this.drawFault()
-    this.unlock()
+    this.requestRecovery()
   }
 
-  private wish(spec: TrackerClusterSpec, annotations: Record<string, string>): void {
-    const there = this.server.get('TrackerCluster', 'n', 't')
-    if (there === null) return
-    this.say(`WISH ${JSON.stringify({ ...spec, ...annotations })}`)
-    const next = { ...there.spec, ...spec }
-    this.server.update(there, {
-      ...(JSON.stringify(next) === JSON.stringify(there.spec) ? {} : { spec: next }),
-      metadata: { annotations: { ...there.metadata.annotations, ...annotations } },
+  private updateSpec(spec: TrackerClusterSpec, annotations: Record<string, string>): void {
+    const existing = this.server.get('TrackerCluster', 'n', 't')
+    if (existing === null) return
+    this.log(`WISH ${JSON.stringify({ ...spec, ...annotations })}`)
+    const next = { ...existing.spec, ...spec }
+    this.server.update(existing, {
+      ...(JSON.stringify(next) === JSON.stringify(existing.spec) ? {} : { spec: next }),
+      metadata: { annotations: { ...existing.metadata.annotations, ...annotations } },
     })
   }
 
-  private drawWish(): void {
+  private randomSpecChange(): void {
     const { random } = this
-    const wishes: (() => void)[] = [
-      () => this.wish({ replicas: random.pick([1, 2, 3, 4, 5, 7]) }, {}),
-      () => this.wish({ replicas: random.pick([3, 5]) }, {}),
-      () => this.wish({ maxVoters: random.pick([1, 3, 5, 7]) }, {}),
-      () => this.wish({ image: { tag: random.pick(['1.2.0', '1.2.1', '1.3.0', 'bad']) } }, {}),
-      () => this.wish({ image: { tag: random.pick(['1.2.0', '1.2.1']) } }, {}),
-      () => this.wish({}, { 'skep.dev/restart': String(random.below(100)) }),
-      () => this.wish({}, { 'skep.dev/rotate-key': String(random.below(100)) }),
-      () => this.wish({ hibernated: random.chance(0.5) }, {}),
-      () => this.wish({ paused: random.chance(0.3) }, {}),
-      () => this.wish({ storage: { retention: random.pick(['Retain', 'Delete']) } }, {}),
-      () => this.wish({ multicast: { enabled: random.chance(0.5) } }, {}),
-      () => this.wish({ replicaTls: { mode: random.pick(['off', 'optional', 'required']) } }, {}),
+    const changes: (() => void)[] = [
+      () => this.updateSpec({ replicas: random.pick([1, 2, 3, 4, 5, 7]) }, {}),
+      () => this.updateSpec({ replicas: random.pick([3, 5]) }, {}),
+      () => this.updateSpec({ maxVoters: random.pick([1, 3, 5, 7]) }, {}),
+      () => this.updateSpec({ image: { tag: random.pick(['1.2.0', '1.2.1', '1.3.0', 'bad']) } }, {}),
+      () => this.updateSpec({ image: { tag: random.pick(['1.2.0', '1.2.1']) } }, {}),
+      () => this.updateSpec({}, { 'skep.dev/restart': String(random.below(100)) }),
+      () => this.updateSpec({}, { 'skep.dev/rotate-key': String(random.below(100)) }),
+      () => this.updateSpec({ hibernated: random.chance(0.5) }, {}),
+      () => this.updateSpec({ paused: random.chance(0.3) }, {}),
+      () => this.updateSpec({ storage: { retention: random.pick(['Retain', 'Delete']) } }, {}),
+      () => this.updateSpec({ multicast: { enabled: random.chance(0.5) } }, {}),
+      () => this.updateSpec({ replicaTls: { mode: random.pick(['off', 'optional', 'required']) } }, {}),
     ]
-    random.pick(wishes)()
+    random.pick(changes)()
   }
 
   private drawFault(): void {
@@ -331,7 +345,7 @@ export class Life {
       ...(random.chance(0.1) ? [['majority lost', () => this.loseMajority()] as [string, () => void]] : []),
     ]
     const [what, strike] = random.pick(faults)
-    this.say(`FAULT ${what}: ${pod.metadata.name}`)
+    this.log(`FAULT ${what}: ${pod.metadata.name}`)
     this.counts.set(what, (this.counts.get(what) ?? 0) + 1)
     this.rules.faultMs = this.nowMs
     strike()
@@ -343,18 +357,18 @@ export class Life {
     this.healMs.push({
       at: this.nowMs + forMs,
       heal: () => {
-        this.say(`HEAL ${node}`)
+        this.log(`HEAL ${node}`)
         this.kubernetes.heal(node)
       },
     })
   }
 
   /**
-   * Three voters or more, each with all that was acknowledged, on a volume that stays. A replica on its way
-   * out still answers for seconds after its volume was lost: with another one lost in that time nothing may
-   * be left to go on from.
+   * True if there are at least three voters, each with all acknowledged entries on a volume that is not being
+   * deleted. A terminating replica still responds for seconds after losing its volume, and another loss in
+   * that time could leave no data to recover from.
    */
-  private whole(): boolean {
+  private isFullyReplicated(): boolean {
     const { group, server } = this
     const stays = (p: Process): boolean => {
       const claim = server.get('PersistentVolumeClaim', 'n', `data-${p.pod}`)
@@ -367,21 +381,22 @@ export class Life {
     })
   }
 
-  /** Only one whose loss the group bears: what a majority has lost is not the operator's to bring back. */
+  /** Destroys one volume, but only if the group can tolerate its loss. */
   private loseVolume(pod: string): void {
     const p = this.kubernetes.processOf(pod)
     const claim = this.server.get('PersistentVolumeClaim', 'n', `data-${pod}`)
-    if (p === null || claim === null || !this.whole()) return
+    if (p === null || claim === null || !this.isFullyReplicated()) return
     this.server.delete('PersistentVolumeClaim', 'n', claim.metadata.name, {})
     this.server.delete('Pod', 'n', pod, {})
   }
 
   /**
-   * Volumes of most voters at once. Those that are left are whole, so that it can be told from whom to go on.
+   * Destroys the volumes of a majority of voters at once. The remaining ones are up to date, so a survivor
+   * can be chosen.
    */
   private loseMajority(): void {
     const { group, server } = this
-    if (!this.whole()) return
+    if (!this.isFullyReplicated()) return
     const voters = group.voters()
     for (const { name } of voters.slice(0, Math.floor(voters.length / 2) + 1)) {
       server.delete('PersistentVolumeClaim', 'n', `data-${name}`, {})
@@ -398,8 +413,8 @@ export class Life {
     this.server.update(set, { spec: { ...set.spec, replicas: Math.max(0, replicas - 1) } })
   }
 
-  /** A majority of volumes was lost together: a person writes the words. */
-  private unlock(): void {
+  /** If a majority of volumes is lost, sets the recover annotation as a user would. */
+  private requestRecovery(): void {
     const { group, server } = this
     if (group.clusterID === '' || !this.random.chance(TICK_MS / 5000)) return
     const intact = group
@@ -413,31 +428,33 @@ export class Life {
     if (intact * 2 > group.voters().length) return
     const recorded = (server.get('TrackerCluster', 'n', 't')?.status as { clusterID?: string } | undefined)
       ?.clusterID
-    if (recorded !== undefined) this.wish({}, { 'skep.dev/recover': `${recorded} ${WORDS}` })
+    if (recorded !== undefined) this.updateSpec({}, { 'skep.dev/recover': `${recorded} ${CONFIRMATION}` })
   }
 
-  private peace(): void {
-    this.say('PEACE')
-    this.ghost = null
+  private stopFaults(): void {
+    this.log('PEACE')
+    this.staleOperator = null
     for (const h of this.healMs) h.heal()
     this.healMs = []
     Object.assign(this.faults, { failures: 0, crashAfter: Number.POSITIVE_INFINITY })
     if (this.o.wishes === undefined) {
       const spec = this.server.get('TrackerCluster', 'n', 't')!.spec as { image: { tag: string } }
       const tag = spec.image.tag === 'bad' ? '1.2.1' : spec.image.tag
-      this.wish({ paused: false, hibernated: false, image: { tag } }, { 'skep.dev/allow-skew': tag })
+      this.updateSpec({ paused: false, hibernated: false, image: { tag } }, { 'skep.dev/allow-skew': tag })
     }
   }
 
-  // --- what is wished
-  // ----------------------------------------------------------------------------------------------
+  // Convergence checks
 
-  private asWished(): boolean {
-    return this.why() === ''
+  private hasConverged(): boolean {
+    return this.divergence() === ''
   }
 
-  /** '' : all is as the specification asks, by the truth and by the operator's own word. */
-  private why(): string {
+  /**
+   * Returns why the cluster has not converged, or '' if both the ground truth and the operator's status match
+   * the spec.
+   */
+  private divergence(): string {
     const { server, group } = this
     const resource = server.get('TrackerCluster', 'n', 't')
     if (resource === null) return ''
@@ -459,7 +476,8 @@ export class Life {
       return 'pods of an older template'
     if (group.members.length !== replicas) return `${group.members.length} members`
     const own = server.list('Service').filter((s) => s.metadata.labels?.[ORDINAL_LABEL] !== undefined)
-    if (own.length !== (this.ownAddresses() ? 2 * replicas : 0)) return `${own.length} Services of replicas`
+    if (own.length !== (this.hasPerReplicaServices() ? 2 * replicas : 0))
+      return `${own.length} Services of replicas`
     const away = own.find((s) => !s.metadata.name.endsWith(targetOf(s).replace(/^t/, '')))
     if (away !== undefined) return `${away.metadata.name} leads to ${targetOf(away)}`
     const voters = oddUpTo(Math.min(replicas, maxVoters))
@@ -475,8 +493,8 @@ export class Life {
 const targetOf = (service: Stored): string =>
   (service.spec as { selector: Record<string, string> }).selector[POD_LABEL] ?? '-'
 
-/** A day in the life of a cluster, for the crash at each of its writes. */
-export const DAY: NonNullable<SimOptions['wishes']> = [
+/** A scripted lifecycle, used to test a crash at each of the operator's writes. */
+export const LIFECYCLE_SCRIPT: NonNullable<SimOptions['wishes']> = [
   {
     at: 0,
     spec: {
@@ -494,6 +512,6 @@ export const DAY: NonNullable<SimOptions['wishes']> = [
   { at: 150, spec: { hibernated: true } },
   { at: 170, spec: { hibernated: false } },
 ]
-export const DAY_SECONDS = 190
+export const LIFECYCLE_SECONDS = 190
 
-export const live = (o: SimOptions): Promise<Outcome> => new Life(o).run()
+export const simulate = (o: SimOptions): Promise<Outcome> => new Simulation(o).run()

@@ -1,20 +1,20 @@
-// An API server in memory: resource versions, generations, uids, finalizers, preconditions, a log of changes
-// that each operator's cache follows at its own pace. Requests may fail, or take effect and then fail, or be
-// the last thing an operator does. Refuses: schemas and permissions.
+// In-memory API server with resource versions, generations, UIDs, finalizers and preconditions. It keeps a
+// change log that each operator's cache follows at its own pace. It has no schema validation or
+// authorization.
 
 import type { Random } from '@skep/testing/random.ts'
 import { ApiError, CONFLICT, type KubeObject, NOT_FOUND, type WatchedKind } from '../model/ports.ts'
 
 export type Json = Record<string, unknown>
 type Meta = { -readonly [K in keyof KubeObject['metadata']]: KubeObject['metadata'][K] }
-/** As the server keeps it: replaced, never changed in place. */
+/** A stored object. It is replaced on update, never mutated. */
 export type Stored = KubeObject & { readonly kind: WatchedKind }
 
 export type Change = { readonly type: 'put' | 'gone'; readonly object: Stored }
 
 export const keyOf = (kind: string, namespace: string, name: string): string => `${kind}/${namespace}/${name}`
 
-/** Kinds whose deletion waits for somebody: pods for their node, claims for their pods. */
+/** Kinds with graceful deletion: pods wait for their kubelet, and claims for their pods. */
 const GRACEFUL: readonly string[] = ['Pod', 'PersistentVolumeClaim']
 
 export class Server {
@@ -46,51 +46,52 @@ export class Server {
     } as Stored)
   }
 
-  /** What the owner of all fields wants; nothing happens when it is so. */
+  /** Server-side apply by the sole field manager. Does nothing if the object is unchanged. */
   apply(object: KubeObject): Stored {
-    const there = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
-    if (there === null) {
+    const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
+    if (existing === null) {
       const { resourceVersion: _, ...metadata } = object.metadata
       return this.create({ ...object, metadata })
     }
-    this.expect(there, object.metadata)
-    const changed = JSON.stringify([object.spec, object.data]) !== JSON.stringify([there.spec, there.data])
+    this.expect(existing, object.metadata)
+    const changed =
+      JSON.stringify([object.spec, object.data]) !== JSON.stringify([existing.spec, existing.data])
     const metadata: Meta = {
-      ...there.metadata,
+      ...existing.metadata,
       ...(object.metadata.labels === undefined ? {} : { labels: object.metadata.labels }),
       ...(object.metadata.annotations === undefined ? {} : { annotations: object.metadata.annotations }),
       ...(object.metadata.ownerReferences === undefined
         ? {}
         : { ownerReferences: object.metadata.ownerReferences }),
-      generation: (there.metadata.generation ?? 0) + (changed ? 1 : 0),
+      generation: (existing.metadata.generation ?? 0) + (changed ? 1 : 0),
     }
     const next = {
-      ...there,
+      ...existing,
       ...object,
       metadata,
-      ...(there.status === undefined ? {} : { status: there.status }),
+      ...(existing.status === undefined ? {} : { status: existing.status }),
     } as Stored
-    return JSON.stringify(next) === JSON.stringify(there) ? there : this.put(next)
+    return JSON.stringify(next) === JSON.stringify(existing) ? existing : this.put(next)
   }
 
   update(object: Stored, change: { status?: object; spec?: Json; metadata?: Partial<Meta> }): Stored {
-    const there = this.get(object.kind, object.metadata.namespace!, object.metadata.name)
-    if (there === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} is gone`)
+    const existing = this.get(object.kind, object.metadata.namespace!, object.metadata.name)
+    if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} is gone`)
     const same = (a: unknown, b: unknown): boolean => a === b || JSON.stringify(a) === JSON.stringify(b)
     const unchanged =
-      (change.status === undefined || same(change.status, there.status)) &&
-      (change.spec === undefined || same(change.spec, there.spec)) &&
-      (change.metadata === undefined || same({ ...there.metadata, ...change.metadata }, there.metadata))
-    if (unchanged) return there
+      (change.status === undefined || same(change.status, existing.status)) &&
+      (change.spec === undefined || same(change.spec, existing.spec)) &&
+      (change.metadata === undefined || same({ ...existing.metadata, ...change.metadata }, existing.metadata))
+    if (unchanged) return existing
     const grown = change.spec === undefined ? 0 : 1
     const next = {
-      ...there,
+      ...existing,
       ...(change.status === undefined ? {} : { status: change.status }),
       ...(change.spec === undefined ? {} : { spec: change.spec }),
       metadata: {
-        ...there.metadata,
+        ...existing.metadata,
         ...change.metadata,
-        generation: (there.metadata.generation ?? 0) + grown,
+        generation: (existing.metadata.generation ?? 0) + grown,
       },
     } as Stored
     const gone =
@@ -103,38 +104,38 @@ export class Server {
   }
 
   patchMetadata(kind: WatchedKind, namespace: string, name: string, patch: Json): Stored {
-    const there = this.get(kind, namespace, name)
-    if (there === null) throw new ApiError(NOT_FOUND, `${kind} ${name} is gone`)
+    const existing = this.get(kind, namespace, name)
+    if (existing === null) throw new ApiError(NOT_FOUND, `${kind} ${name} is gone`)
     const { resourceVersion, annotations, ...rest } = patch as Json & { annotations?: Json }
-    this.expect(there, { resourceVersion } as Meta)
-    const merged: Json = { ...there.metadata.annotations, ...annotations }
+    this.expect(existing, { resourceVersion } as Meta)
+    const merged: Json = { ...existing.metadata.annotations, ...annotations }
     for (const [key, value] of Object.entries(merged)) if (value === null) delete merged[key]
-    return this.update(there, { metadata: { ...rest, annotations: merged as Record<string, string> } })
+    return this.update(existing, { metadata: { ...rest, annotations: merged as Record<string, string> } })
   }
 
   putStatus(object: KubeObject, status: object): Stored {
-    const there = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
-    if (there === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} is gone`)
-    this.expect(there, object.metadata)
-    return this.update(there, { status: JSON.parse(JSON.stringify(status)) as object })
+    const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
+    if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} is gone`)
+    this.expect(existing, object.metadata)
+    return this.update(existing, { status: JSON.parse(JSON.stringify(status)) as object })
   }
 
-  /** Asks for its end; what waits for nobody is gone at once. */
+  /** Deletes an object. It is removed immediately unless it has finalizers or is deleted gracefully. */
   delete(
     kind: WatchedKind,
     namespace: string,
     name: string,
     options: { uid?: string; force?: boolean },
   ): void {
-    const there = this.get(kind, namespace, name)
-    if (there === null) return
-    this.expect(there, { ...(options.uid === undefined ? {} : { uid: options.uid }) } as Meta)
+    const existing = this.get(kind, namespace, name)
+    if (existing === null) return
+    this.expect(existing, { ...(options.uid === undefined ? {} : { uid: options.uid }) } as Meta)
     const waits =
       (GRACEFUL.includes(kind) && !(kind === 'Pod' && options.force === true)) ||
-      (there.metadata.finalizers ?? []).length > 0
-    if (!waits) this.remove(there)
-    else if (there.metadata.deletionTimestamp === undefined)
-      this.put({ ...there, metadata: { ...there.metadata, deletionTimestamp: this.nowText() } })
+      (existing.metadata.finalizers ?? []).length > 0
+    if (!waits) this.remove(existing)
+    else if (existing.metadata.deletionTimestamp === undefined)
+      this.put({ ...existing, metadata: { ...existing.metadata, deletionTimestamp: this.nowText() } })
   }
 
   remove(object: Stored): void {
@@ -151,16 +152,16 @@ export class Server {
     return next
   }
 
-  private expect(there: Stored, wanted: Partial<Meta>): void {
-    const { uid, resourceVersion } = wanted
-    if (uid !== undefined && uid !== there.metadata.uid)
-      throw new ApiError(CONFLICT, `${there.kind} ${there.metadata.name} is another one`)
-    if (resourceVersion !== undefined && resourceVersion !== there.metadata.resourceVersion)
-      throw new ApiError(CONFLICT, `${there.kind} ${there.metadata.name} has changed`)
+  private expect(existing: Stored, expected: Partial<Meta>): void {
+    const { uid, resourceVersion } = expected
+    if (uid !== undefined && uid !== existing.metadata.uid)
+      throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} is another one`)
+    if (resourceVersion !== undefined && resourceVersion !== existing.metadata.resourceVersion)
+      throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} has changed`)
   }
 }
 
-/** What an operator has seen of the server: the log up to a place. */
+/** An operator's cache: the server's state up to some position in the change log. */
 export class Cache {
   private readonly server: Server
   private readonly objects = new Map<string, Stored>()
@@ -168,7 +169,7 @@ export class Cache {
 
   constructor(server: Server) {
     this.server = server
-    // A new operator lists first.
+    // A new operator starts with a full list.
     for (const [key, object] of server.objects) this.objects.set(key, object)
     this.at = server.log.length
   }
@@ -177,9 +178,9 @@ export class Cache {
     return this.server.log.length - this.at
   }
 
-  /** Follows `most` changes of the log. */
-  follow(most: number, seen: (change: Change) => void): void {
-    const end = Math.min(this.server.log.length, this.at + most)
+  /** Applies up to `limit` changes from the log. */
+  follow(limit: number, seen: (change: Change) => void): void {
+    const end = Math.min(this.server.log.length, this.at + limit)
     for (; this.at < end; this.at++) {
       const change = this.server.log[this.at]!
       const { kind, metadata } = change.object
@@ -195,22 +196,25 @@ export class Cache {
   }
 
   list(kind: WatchedKind, labels: Readonly<Record<string, string>>): Stored[] {
-    const wanted = Object.entries(labels)
+    const expected = Object.entries(labels)
     return [...this.objects.values()].filter(
-      (o) => o.kind === kind && wanted.every(([k, v]) => o.metadata.labels?.[k] === v),
+      (o) => o.kind === kind && expected.every(([k, v]) => o.metadata.labels?.[k] === v),
     )
   }
 }
 
-/** The operator's process is gone: nothing of the pass goes on. */
+/** Thrown to simulate an operator crash, which aborts the running reconcile. */
 export class Crash extends Error {
   override readonly name = 'Crash'
 }
 
 export type Faults = {
   readonly random: Random
-  /** Chance that a request fails without effect, or after it. */
+  /** Probability that a request fails, before or after taking effect. */
   failures: number
-  /** Writes until the operator is gone; Infinity: never. */
+  /**
+   * Number of crash points until the operator crashes, or Infinity for never. Each write has one before and
+   * one after it.
+   */
   crashAfter: number
 }

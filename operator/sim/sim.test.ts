@@ -1,47 +1,57 @@
-// Lives of clusters by seed, an operator that is gone at many of its writes, and that the rules can be broken
-// at all.
-// `npm run sim:operator` runs thousands of them.
+// Runs a few simulation seeds and crash points, and checks that each invariant can fail. `npm run
+// sim:operator` runs thousands of seeds.
 
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
 import type { KubeObject } from '../model/ports.ts'
-import { DAY, DAY_SECONDS, Life, live } from './schedule.ts'
+import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, Simulation, simulate } from './schedule.ts'
 
 const SEEDS = 2
-/** Each nth write of the day. */
+/** Distance between the tested crash points. */
 const STRIDE = 200
-const again = (seed: number): string => `npm run sim:operator -- --seeds 1 --from ${seed} --trace`
+const reproCommand = (seed: number): string => `npm run sim:operator -- --seeds 1 --from ${seed} --trace`
 
-test(`${SEEDS} lives: no rule is broken, all becomes as wished, and then nothing is written`, async () => {
+test(`${SEEDS} seeds keep all invariants, converge and then stop writing`, async () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
-    const { violation } = await live({ seed })
-    assert.equal(violation, null, `seed ${seed}: ${violation}\n${again(seed)}`)
+    const { violation } = await simulate({ seed })
+    assert.equal(violation, null, `seed ${seed}: ${violation}\n${reproCommand(seed)}`)
   }
 })
 
-test('an operator that is gone at some of its writes does no harm, and finishes the day', async () => {
+test('the scripted lifecycle completes safely with a crash at sampled writes', async () => {
   for (let at = 1; ; at += STRIDE) {
-    const o = await live({ seed: 1, calm: true, crashAt: at, wishes: DAY, troubleSeconds: DAY_SECONDS })
+    const o = await simulate({
+      seed: 1,
+      calm: true,
+      crashAt: at,
+      wishes: LIFECYCLE_SCRIPT,
+      troubleSeconds: LIFECYCLE_SECONDS,
+    })
     assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim:operator -- --crashes`)
     if (o.crashes === 0) break
   }
 })
 
-test('the same seed lives the same life', async () => {
+test('the same seed produces the same trace', async () => {
   const lines: string[][] = [[], []]
-  for (const into of lines) await live({ seed: 5, troubleSeconds: 60, trace: (line) => into.push(line) })
+  for (const into of lines) await simulate({ seed: 5, troubleSeconds: 60, trace: (line) => into.push(line) })
   assert.ok(lines[0]!.length > 10)
   assert.deepEqual(lines[0], lines[1])
 })
 
-// A check that was never seen failing is not a check: each rule, broken by hand in a cluster of three.
-const whole = async (): Promise<Life> => {
-  const life = new Life({ seed: 3, calm: true, wishes: DAY.slice(0, 1), troubleSeconds: 30 })
-  assert.equal((await life.run()).violation, null)
-  return life
+// Tests the invariant checks themselves by violating each one in a healthy three-replica cluster.
+const healthySimulation = async (): Promise<Simulation> => {
+  const sim = new Simulation({
+    seed: 3,
+    calm: true,
+    wishes: LIFECYCLE_SCRIPT.slice(0, 1),
+    troubleSeconds: 30,
+  })
+  assert.equal((await sim.run()).violation, null)
+  return sim
 }
 
-const bugs: Record<string, { strike: (life: Life) => void; says: RegExp }> = {
+const bugs: Record<string, { strike: (sim: Simulation) => void; says: RegExp }> = {
   'a StatefulSet that shrinks under a member': {
     strike: ({ rules, server }) => {
       const set = server.get('StatefulSet', 'n', 't')!
@@ -64,17 +74,17 @@ const bugs: Record<string, { strike: (life: Life) => void; says: RegExp }> = {
     says: /which is alive/,
   },
   'a second pod below the majority': {
-    strike: (life) => {
-      const [a, b] = life.kubernetes.pods()
-      life.kubernetes.kill(a!, 1)
-      life.rules.beforeDelete('Pod', b!.metadata.name, { uid: b!.metadata.uid! })
+    strike: (sim) => {
+      const [a, b] = sim.kubernetes.pods()
+      sim.kubernetes.kill(a!, 1)
+      sim.rules.beforeDelete('Pod', b!.metadata.name, { uid: b!.metadata.uid! })
     },
     says: /1 of 3 voters are left/,
   },
   'a second cluster': {
-    strike: (life) => {
-      const [process] = life.group.processes.values()
-      life.group.processes.set('x', {
+    strike: (sim) => {
+      const [process] = sim.group.processes.values()
+      sim.group.processes.set('x', {
         ...process!,
         pod: 't-9',
         podUid: 'x',
@@ -82,37 +92,37 @@ const bugs: Record<string, { strike: (life: Life) => void; says: RegExp }> = {
         mayCreate: true,
         startedMs: 0,
       })
-      life.group.tick(Date.parse('2026-01-03T13:00:00Z'))
-      life.rules.tick()
+      sim.group.tick(Date.parse('2026-01-03T13:00:00Z'))
+      sim.rules.tick()
     },
     says: /a second cluster was born/,
   },
   'acknowledged entries that are lost': {
-    strike: (life) => {
-      for (const disk of life.group.disks.values()) if (disk !== null) disk.match = 1
-      life.group.leader = null
-      for (let i = 0; i < 20; i++) life.group.tick(Date.parse('2026-01-03T13:00:00Z') + i * 500)
-      life.rules.tick()
+    strike: (sim) => {
+      for (const disk of sim.group.disks.values()) if (disk !== null) disk.match = 1
+      sim.group.leader = null
+      for (let i = 0; i < 20; i++) sim.group.tick(Date.parse('2026-01-03T13:00:00Z') + i * 500)
+      sim.rules.tick()
     },
     says: /acknowledged entries are lost/,
   },
   'a network key that is dropped too soon': {
-    strike: (life) => {
-      const [process] = life.group.processes.values()
+    strike: (sim) => {
+      const [process] = sim.group.processes.values()
       process!.keys.names = ['another']
-      life.rules.tick()
+      sim.rules.tick()
     },
     says: /does not know the network key/,
   },
 }
 
 for (const [what, { strike, says }] of Object.entries(bugs)) {
-  let life: Life
+  let sim: Simulation
   before(async () => {
-    life = await whole()
+    sim = await healthySimulation()
   })
-  test(`the rules see ${what}`, () => {
-    strike(life)
-    assert.match(life.rules.violation ?? '', says)
+  test(`the invariants detect ${what}`, () => {
+    strike(sim)
+    assert.match(sim.rules.violation ?? '', says)
   })
 }

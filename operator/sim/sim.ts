@@ -1,8 +1,8 @@
-// The command `npm run sim:operator -- --seeds N`: lives of clusters by seed, and of the first that fails
-// what to type to see it. Refuses: to stop at the first failure; all seeds are run, and counted.
+// Implements `npm run sim:operator -- --seeds N`. Runs all seeds, even after a failure, and prints the
+// command that reproduces each failing one.
 
 import { parseArgs } from 'node:util'
-import { DAY, DAY_SECONDS, live, type Outcome } from './schedule.ts'
+import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, type Outcome, simulate } from './schedule.ts'
 
 const USAGE = `npm run sim:operator -- [--seeds 1000] [--from 1] [--trouble 180] [--trace]
 
@@ -33,42 +33,54 @@ const main = async (): Promise<number> => {
     number,
     number,
   ]
-  const say = (text: string): void => void process.stdout.write(`${text}\n`)
+  const print = (text: string): void => void process.stdout.write(`${text}\n`)
   const began = performance.now()
-  if (values.crashes) return crashes(say)
+  if (values.crashes) return crashes(print)
   const all: Outcome[] = []
   for (let seed = from; seed < from + seeds; seed++) {
-    const outcome = await live({ seed, troubleSeconds: trouble, ...(values.trace ? { trace: say } : {}) })
+    const outcome = await simulate({
+      seed,
+      troubleSeconds: trouble,
+      ...(values.trace ? { trace: print } : {}),
+    })
     all.push(outcome)
     if (outcome.violation !== null)
-      say(
+      print(
         `FAILED  seed ${seed}: ${outcome.violation}\n        npm run sim:operator -- --seeds 1 --from ${seed} --trouble ${trouble} --trace`,
       )
   }
-  for (const line of sums(all)) say(line)
+  for (const line of summary(all)) print(line)
   const failed = all.filter((o) => o.violation !== null).length
-  say(
+  print(
     `operator sim: ${all.length - failed} passed, ${failed} failed (${((performance.now() - began) / 1000).toFixed(1)} s)`,
   )
   return failed === 0 ? 0 : 1
 }
 
-/** Until a day has fewer writes than that. */
-const crashes = async (say: (text: string) => void): Promise<number> => {
+/**
+ * Runs the scripted lifecycle once per crash point, until a run finishes without reaching its crash point.
+ */
+const crashes = async (print: (text: string) => void): Promise<number> => {
   let failed = 0
   for (let at = 1; ; at++) {
-    const o = await live({ seed: 1, calm: true, crashAt: at, wishes: DAY, troubleSeconds: DAY_SECONDS })
+    const o = await simulate({
+      seed: 1,
+      calm: true,
+      crashAt: at,
+      wishes: LIFECYCLE_SCRIPT,
+      troubleSeconds: LIFECYCLE_SECONDS,
+    })
     if (o.violation !== null) {
       failed++
-      say(`FAILED  crash at write ${at}: ${o.violation}`)
+      print(`FAILED  crash at write ${at}: ${o.violation}`)
     }
     if (o.crashes > 0) continue
-    say(`operator sim: crashed at each of ${at - 1} writes, ${failed} failed`)
+    print(`operator sim: crashed at each of ${at - 1} writes, ${failed} failed`)
     return failed === 0 ? 0 : 1
   }
 }
 
-const sums = (all: readonly Outcome[]): string[] => {
+const summary = (all: readonly Outcome[]): string[] => {
   const total = (of: (o: Outcome) => number): number => all.reduce((n, o) => n + of(o), 0)
   const merged = (of: (o: Outcome) => ReadonlyMap<string, number>): string => {
     const counts = new Map<string, number>()

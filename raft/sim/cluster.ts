@@ -1,6 +1,6 @@
-// A cluster for text cases (testdata/*.txt): groups of one instance, each with a disk in memory, joined by a
-// network that delivers what it is told to. Everything is drawn from one seed. For tests only; never part of
-// the package.
+// Test cluster for the data-driven cases in testdata/*.txt. Each node is a group in one instance with an
+// in-memory disk, and the test commands control message delivery. All randomness comes from one seed. Not
+// part of the published package.
 import { type Case, integerOption, integersOption } from '@skep/testing/datadriven.ts'
 import { Random } from '@skep/testing/random.ts'
 import { type Core, type CoreOptions, loadCore, RaftPanic } from '../core.ts'
@@ -16,13 +16,19 @@ import type {
   Snapshot,
 } from '../types.ts'
 
-const NOBODY: ConfState = { voters: [], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false }
+const EMPTY_CONF_STATE: ConfState = {
+  voters: [],
+  learners: [],
+  votersOutgoing: [],
+  learnersNext: [],
+  autoLeave: false,
+}
 const SETTLE_LIMIT_ROUNDS = 1000
 
 type Disk = {
   hardState: HardState | null
   snapshot: Snapshot | null
-  /** Older than the snapshot as long as nobody compacts. */
+  /** May include entries older than the snapshot, until the log is compacted. */
   entries: Entry[]
   compacted: { index: number; term: number } | null
 }
@@ -33,9 +39,9 @@ type Node = {
   disk: Disk
   applied: number
   confState: ConfState
-  /** The state machine: the data of all entries applied. */
+  /** The state machine: the first 8 characters of each applied entry, concatenated. */
   seen: string
-  /** Whether old entries can be read back from disk, and how often they were. */
+  /** True if the node provides `readEntries`. `reads` counts the calls to it. */
   readBack: boolean
   reads: number
 }
@@ -46,9 +52,9 @@ export type Cluster = { readonly core: Core; readonly run: (c: Case) => string }
 
 export const makeCluster = async (seed: number, options: CoreOptions = {}): Promise<Cluster> => {
   let time = 0
-  const chance = new Random(seed)
+  const rng = new Random(seed)
   const core = await loadCore({
-    random: () => chance.unit(),
+    random: () => rng.unit(),
     now: () => (time += 0.001),
     reserveBytes: 0,
     ...options,
@@ -74,11 +80,11 @@ const node = (w: World, id: number): Node => {
   return n
 }
 
-/** Starts a node from its disk; what it had applied beyond its snapshot is applied again. */
+/** Starts a node from its disk. Entries after the snapshot are applied again. */
 const boot = (w: World, n: Node, kept = Number.POSITIVE_INFINITY): void => {
   const { disk } = n
   n.applied = disk.snapshot?.index ?? 0
-  n.confState = disk.snapshot?.confState ?? NOBODY
+  n.confState = disk.snapshot?.confState ?? EMPTY_CONF_STATE
   n.seen = new TextDecoder().decode(disk.snapshot?.data)
   const readEntries = (from: number, to: number): Entry[] => {
     n.reads++
@@ -107,7 +113,7 @@ const emptyNode = (id: number, snapshot: Snapshot | null, readBack: boolean): No
   handle: 0,
   disk: { hardState: null, snapshot, entries: [], compacted: null },
   applied: 0,
-  confState: NOBODY,
+  confState: EMPTY_CONF_STATE,
   seen: '',
   readBack,
   reads: 0,
@@ -171,8 +177,8 @@ const persist = (n: Node, r: Ready): void => {
   for (const e of r.entries) disk.entries.push({ ...e, data: e.data.slice() })
 }
 
-/** Works off one Ready: persist, send, apply, advance. */
-const work = (w: World, n: Node, lines: string[]): boolean => {
+/** Processes one Ready: persist, send, apply, advance. Returns false if there was none. */
+const processReady = (w: World, n: Node, lines: string[]): boolean => {
   const r = w.core.ready(n.handle)
   if (r === null) return false
   lines.push(...describeReady(n, r))
@@ -190,7 +196,7 @@ const work = (w: World, n: Node, lines: string[]): boolean => {
   return true
 }
 
-/** Delivers the messages that wait now; those from or to nodes that are cut off or unknown are lost. */
+/** Delivers the queued messages. Drops those from or to partitioned nodes, and those to unknown nodes. */
 const deliver = (w: World, lines: string[], only: (m: Sent) => boolean = () => true): void => {
   const waiting = w.network
   w.network = waiting.filter((m) => !only(m))
@@ -210,7 +216,7 @@ const settle = (w: World, only: number[]): string[] => {
     if (round === SETTLE_LIMIT_ROUNDS) throw new Error(`still busy after ${round} rounds`)
     let busy = false
     for (const n of w.nodes.values()) {
-      if (only.length === 0 || only.includes(n.id)) while (work(w, n, lines)) busy = true
+      if (only.length === 0 || only.includes(n.id)) while (processReady(w, n, lines)) busy = true
     }
     busy ||= w.network.length > 0
     deliver(w, lines)
@@ -235,7 +241,7 @@ const parseSteps = (words: readonly string[]): ConfChangeStep[] => {
   return words.map((word) => ({ type: types[word[0] as 'v' | 'l' | 'r'], id: Number(word.slice(1)) }))
 }
 
-/** Commands whose first word is a node. */
+/** Commands whose first argument is a node ID. */
 const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
   campaign: (w, n) => outcome(w.core.campaign(n.handle)),
   tick: (w, n, c) => {
@@ -254,7 +260,7 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
   },
   ready: (w, n) => {
     const lines: string[] = []
-    return work(w, n, lines) ? lines.join('\n') : 'nothing'
+    return processReady(w, n, lines) ? lines.join('\n') : 'nothing'
   },
   deliver: (w, n) => {
     const lines: string[] = []
@@ -310,7 +316,7 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
     boot(w, n, integerOption(c, 'kept', Number.MAX_SAFE_INTEGER))
     return statusLine(w, n)
   },
-  // The disk is gone, and nobody has noticed.
+  // Restarts the node with an empty disk, without informing the other nodes.
   lose: (w, n) => {
     w.core.destroy(n.handle)
     n.disk = emptyNode(n.id, null, false).disk
@@ -328,7 +334,7 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
 const worldCommands: Record<string, (w: World, c: Case) => string> = {
   cluster: (w, c) => {
     const confState = {
-      ...NOBODY,
+      ...EMPTY_CONF_STATE,
       voters: integersOption(c, 'voters'),
       learners: integersOption(c, 'learners'),
     }
@@ -348,7 +354,7 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
     }
     return 'ok'
   },
-  // A newcomer: it knows nothing and waits for a leader to call.
+  // Adds nodes with no state, which wait for a leader to contact them.
   add: (w, c) => {
     for (const word of c.words) {
       const n = emptyNode(Number(word), null, false)
@@ -392,8 +398,8 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
 
 const runCommand = (w: World, c: Case): string => {
   try {
-    const worldly = worldCommands[c.command]
-    if (worldly !== undefined) return worldly(w, c)
+    const clusterCommand = worldCommands[c.command]
+    if (clusterCommand !== undefined) return clusterCommand(w, c)
     const command = nodeCommands[c.command]
     if (command === undefined) throw new Error(`${c.place}: no command ${c.command}`)
     return command(w, node(w, Number(c.words[0])), c)

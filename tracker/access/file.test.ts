@@ -1,4 +1,4 @@
-// Access files with a real file system: slips, renames, swapped links, restarts.
+// Tests the access list watcher on a real file system: invalid content, renames, symlink swaps and restarts.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -13,14 +13,17 @@ import { INFO_HASH, readInfoHash, readInfoHashes } from './info-hash-list.ts'
 const A = 'aa'.repeat(20)
 const B = 'bb'.repeat(20)
 
-/** A folder, what was committed, what was logged, and a promise of the next commit. */
-async function world(t: TestContext, path: (folder: string) => string, before?: (folder: string) => void) {
+/**
+ * Creates a temporary directory and a watcher fixture that records commits and log messages. The fixture's
+ * `next()` resolves at the next commit.
+ */
+async function setUp(t: TestContext, path: (folder: string) => string, before?: (folder: string) => void) {
   const folder = mkdtempSync(join(tmpdir(), 'skep-access-'))
   before?.(folder)
   const commits: string[] = []
   const lines: string[] = []
   let next = Promise.withResolvers<string>()
-  let refuse = 0
+  let failuresLeft = 0
   const options = {
     path: path(folder),
     option: '--deny-list',
@@ -33,7 +36,7 @@ async function world(t: TestContext, path: (folder: string) => string, before?: 
       { write: (line) => lines.push(JSON.parse(line).msg) },
     ),
     commit: async (hashes: { bytes: Uint8Array }) => {
-      if (refuse-- > 0) throw new Error('no leader')
+      if (failuresLeft-- > 0) throw new Error('no leader')
       commits.push(Buffer.from(hashes.bytes).toString('hex'))
       next.resolve(commits.at(-1)!)
       next = Promise.withResolvers()
@@ -50,7 +53,7 @@ async function world(t: TestContext, path: (folder: string) => string, before?: 
     lines,
     next: () => next.promise,
     refuseOnce: () => {
-      refuse = 1
+      failuresLeft = 1
     },
     async start(scope = options.scope) {
       const file = await watchAccessFile({ ...options, scope })
@@ -63,71 +66,74 @@ async function world(t: TestContext, path: (folder: string) => string, before?: 
 
 const POSIX = process.platform === 'win32' ? { skip: 'Windows has no named pipes' } : {}
 
-/** Makes it, for one that is to be longer than anything that is written. */
-const openedAt = (path: string): string => {
+/** Creates an empty file and returns its path, so that the caller can extend it to a huge sparse file. */
+const createEmptyFile = (path: string): string => {
   writeFileSync(path, '')
   return path
 }
 
-const plain = (folder: string): string => join(folder, 'deny.txt')
+const denyListPath = (folder: string): string => join(folder, 'deny.txt')
 
-test('a list is committed at start and when it changes, but not for comments and order', async (t) => {
-  const w = await world(t, plain, (folder) => writeFileSync(plain(folder), `# mine\n${A}\n`))
+test('commits the list at startup and on change, but not when only comments or order change', async (t) => {
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), `# mine\n${A}\n`))
   const file = await w.start()
   assert.deepEqual(w.commits, [A])
-  writeFileSync(plain(w.folder), `${B}\n${A} # the second\n`)
+  writeFileSync(denyListPath(w.folder), `${B}\n${A} # the second\n`)
   await w.next()
   assert.equal(w.commits.at(-1), A + B)
-  writeFileSync(plain(w.folder), `# nothing new\n${A.toUpperCase()}\n\n${B}\n`)
+  writeFileSync(denyListPath(w.folder), `# nothing new\n${A.toUpperCase()}\n\n${B}\n`)
   await file.look()
   assert.equal(w.commits.length, 2)
 })
 
-test('a faulty file is refused whole, with line numbers, once', async (t) => {
-  const w = await world(t, plain, (folder) => writeFileSync(plain(folder), `${A}\n`))
+test('rejects a file with invalid lines entirely and logs the line numbers once', async (t) => {
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), `${A}\n`))
   const file = await w.start()
-  writeFileSync(plain(w.folder), `${A}\nnot a hash\n${B}x\n`)
+  writeFileSync(denyListPath(w.folder), `${A}\nnot a hash\n${B}x\n`)
   await file.look()
   await file.look()
   assert.deepEqual(w.commits, [A])
-  const faults = w.lines.filter((line) => line.includes('not an info_hash'))
-  assert.equal(faults.length, 1)
-  assert.match(faults[0]!, /line 2: "not a hash".*line 3/)
+  const errors = w.lines.filter((line) => line.includes('not an info_hash'))
+  assert.equal(errors.length, 1)
+  assert.match(errors[0]!, /line 2: "not a hash".*line 3/)
 })
 
-test('a file that vanishes leaves the list as it is', async (t) => {
-  const w = await world(t, plain, (folder) => writeFileSync(plain(folder), A))
+test('keeps the current list when the file is deleted', async (t) => {
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
   const file = await w.start()
-  rmSync(plain(w.folder))
+  rmSync(denyListPath(w.folder))
   await file.look()
   assert.deepEqual(w.commits, [A])
   assert.ok(w.lines.some((line) => line.includes('not there')))
-  writeFileSync(plain(w.folder), B)
+  writeFileSync(denyListPath(w.folder), B)
   assert.equal(await w.next(), B)
 })
 
-test('a file that is cut to nothing before it is written anew empties no list; a comment does', async (t) => {
-  const w = await world(t, plain, (folder) => writeFileSync(plain(folder), A))
+test('keeps the list when the file is truncated to zero bytes, and clears it when the file has only a comment', async (t) => {
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
   const file = await w.start()
-  writeFileSync(plain(w.folder), '')
+  writeFileSync(denyListPath(w.folder), '')
   await file.look()
   assert.deepEqual(w.commits, [A])
   assert.match(file.fault(), /--deny-list .*deny.txt: the file is empty, the list in force has 1 entry;/)
-  writeFileSync(plain(w.folder), '# nobody\n')
+  writeFileSync(denyListPath(w.folder), '# nobody\n')
   await file.look()
   assert.deepEqual([w.commits, file.fault()], [[A, ''], ''])
 })
 
-test('what is no file is refused at once, and a stop waits for nothing', POSIX, async (t) => {
-  const w = await world(t, plain, (folder) => writeFileSync(plain(folder), A))
+test('rejects pipes, devices, directories and oversized files without blocking', POSIX, async (t) => {
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
   const file = await w.start()
   for (const [make, fault] of [
-    [() => execFileSync('mkfifo', [plain(w.folder)]), /it is a named pipe, and only files are read/],
-    [() => symlinkSync('/dev/zero', plain(w.folder)), /it is a device/],
-    [() => mkdirSync(plain(w.folder)), /it is a folder/],
-    [() => truncateSync(openedAt(plain(w.folder)), 2 ** 40), /has 1099511627776 bytes, at most/],
+    [() => execFileSync('mkfifo', [denyListPath(w.folder)]), /it is a named pipe, and only files are read/],
+    [() => symlinkSync('/dev/zero', denyListPath(w.folder)), /it is a device/],
+    [() => mkdirSync(denyListPath(w.folder)), /it is a folder/],
+    [
+      () => truncateSync(createEmptyFile(denyListPath(w.folder)), 2 ** 40),
+      /has 1099511627776 bytes, at most/,
+    ],
   ] as const) {
-    rmSync(plain(w.folder), { recursive: true })
+    rmSync(denyListPath(w.folder), { recursive: true })
     make()
     await file.look()
     assert.match(file.fault(), fault)
@@ -135,16 +141,16 @@ test('what is no file is refused at once, and a stop waits for nothing', POSIX, 
   assert.deepEqual(w.commits, [A])
 })
 
-test('a rename over the file is seen without being asked', async (t) => {
-  const w = await world(t, plain, (folder) => writeFileSync(plain(folder), A))
+test('detects a file that is replaced by a rename, without an explicit check', async (t) => {
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
   await w.start()
   writeFileSync(join(w.folder, 'new'), B)
   const next = w.next()
-  renameSync(join(w.folder, 'new'), plain(w.folder))
+  renameSync(join(w.folder, 'new'), denyListPath(w.folder))
   assert.equal(await next, B)
 })
 
-test("swapped links, as Kubernetes updates a ConfigMap's volume", async (t) => {
+test('detects a symlink swap, as in a Kubernetes ConfigMap volume update', async (t) => {
   const linked = (folder: string): string => join(folder, 'volume', 'deny.txt')
   const version = (folder: string, name: string, text: string): void => {
     mkdirSync(join(folder, 'volume', name), { recursive: true })
@@ -152,7 +158,7 @@ test("swapped links, as Kubernetes updates a ConfigMap's volume", async (t) => {
     symlinkSync(name, join(folder, 'volume', '..data_tmp'))
     renameSync(join(folder, 'volume', '..data_tmp'), join(folder, 'volume', '..data'))
   }
-  const w = await world(t, linked, (folder) => {
+  const w = await setUp(t, linked, (folder) => {
     version(folder, '..1', A)
     symlinkSync('..data/deny.txt', linked(folder))
   })
@@ -168,20 +174,20 @@ test("swapped links, as Kubernetes updates a ConfigMap's volume", async (t) => {
   }
 })
 
-test('after a restart the same file is not committed again, another one is', async (t) => {
-  const w = await world(t, plain, (folder) => writeFileSync(plain(folder), A))
+test('after a restart, commits the file only if its content or the cluster ID changed', async (t) => {
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
   await (await w.start()).stop()
   await (await w.start()).stop()
   assert.deepEqual(w.commits, [A])
-  writeFileSync(plain(w.folder), B)
+  writeFileSync(denyListPath(w.folder), B)
   await (await w.start()).stop()
   assert.deepEqual(w.commits, [A, B])
   await w.start('cluster-2')
   assert.deepEqual(w.commits, [A, B, B])
 })
 
-test('a commit that failed is made up for at the next look', async (t) => {
-  const w = await world(t, plain, (folder) => writeFileSync(plain(folder), A))
+test('retries a failed commit at the next check', async (t) => {
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
   w.refuseOnce()
   const file = await w.start()
   await file.look()
@@ -189,7 +195,7 @@ test('a commit that failed is made up for at the next look', async (t) => {
   assert.ok(w.lines.some((line) => line.includes('no leader; tried again')))
 })
 
-test('spellings of an info_hash', () => {
+test('parses info_hashes as hex, base32 or magnet links and rejects other text', () => {
   const hex = '0123456789abcdef0123456789abcdef01234567'
   const base32 = 'AERUKZ4JVPG66AJDIVTYTK6N54ASGRLH'
   const v2 = `${hex}${'f'.repeat(24)}`
@@ -217,12 +223,12 @@ test('spellings of an info_hash', () => {
     assert.equal(readInfoHash(wrong), null, wrong)
 })
 
-test('many faults are counted, not listed', () => {
+test('lists the first 10 invalid lines and counts the rest', () => {
   const read = readInfoHashes('x\n'.repeat(1000))
   assert.ok(!read.ok && read.faults.length === 11 && read.faults[10] === 'and 990 more')
 })
 
-test('windows line ends and an empty file', () => {
+test('accepts CRLF line endings and a file without entries', () => {
   const read = readInfoHashes(`${A}\r\n${B}\r\n`)
   assert.ok(read.ok && read.hashes.count === 2)
   const empty = readInfoHashes('# nothing\n')

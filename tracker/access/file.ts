@@ -1,6 +1,6 @@
-// Watches a file of info_hashes or networks and hands its content on when that changes: written in place,
-// replaced by a rename, or through swapped symbolic links as Kubernetes does with ConfigMaps. Refuses:
-// half-written and faulty files, whole.
+// Watches an access list file (info_hashes or networks) and commits its content when it changes. Detects
+// in-place writes, replacement by rename, and the symlink swaps that Kubernetes uses for ConfigMaps. A partly
+// written or invalid file is rejected entirely, and the active list is kept.
 
 import { type FSWatcher, watch } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
@@ -9,38 +9,45 @@ import { setTimeout as wait } from 'node:timers/promises'
 import type { Logger } from '@skep/cli/log.ts'
 import { SettledFile } from '@skep/cli/settled-file.ts'
 import { counted } from '@skep/wire/words.ts'
-import { type Entry, type InfoHashes, type ReadList, readInfoHashes } from './info-hash-list.ts'
+import {
+  type InfoHashes,
+  type ListEntryType,
+  type ListParseResult,
+  readInfoHashes,
+} from './info-hash-list.ts'
 
-/** Looked at even without an event (some file systems have none), milliseconds. */
-const LOOK_AGAIN_MS = 10_000
-/** After a change that could not be committed, milliseconds. */
+/** Polling interval in milliseconds. Polling is needed because some file systems emit no change events. */
+const POLL_INTERVAL_MS = 10_000
+/** Delay before a failed commit is retried, in milliseconds. */
 const RETRY_MS = 2000
 
 export type AccessFileOptions = {
   readonly path: string
-  /** For messages: `--deny-list`. */
+  /** Name of the flag, for messages. Example: `--deny-list`. */
   readonly option: string
   /**
-   * Remembers the digest that was committed last, so that a restart does not undo what was changed since by
-   * other means.
+   * Path of the file that stores the digest of the last committed list. It prevents a restart from committing
+   * an unchanged file again, which would undo changes made through the admin API.
    */
   readonly memory: string
-  /** What `memory` is good for: the cluster's ID. */
+  /** The cluster ID. The stored digest is valid only for this cluster. */
   readonly scope: string
-  /** Commits the list; rejects when that was not possible now (tried again). */
+  /** Commits the list. If the promise rejects, the commit is retried. */
   readonly commit: (hashes: InfoHashes) => Promise<void>
-  readonly of: Entry
-  /** Entries of the list in force. */
+  readonly of: ListEntryType
+  /** Returns the number of entries in the active list. */
   readonly entries: () => number
   readonly log: Logger
 }
 
 export type AccessFile = {
-  /** Looks now; resolves when what is there has been dealt with. For tests and signals. */
+  /**
+   * Checks the file now and resolves when its content has been processed. Used by tests and signal handlers.
+   */
   look(): Promise<void>
-  /** Why the file, as it is now, is not in force; '' where it is. */
+  /** Returns the reason why the file's current content is not applied, or '' if it is applied. */
   fault(): string
-  /** Waits for nothing: a file may never answer. */
+  /** Stops watching. Does not wait for pending reads, because a read may hang forever. */
   stop(): void
 }
 
@@ -48,39 +55,39 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
   const { path, log } = options
   const file = new SettledFile(path)
   let committed = await committedDigest(options)
-  let told = ''
+  let lastError = ''
   let stopped = false
   const folders = watchFolders(path, () => void look())
   const stopping = new AbortController()
 
-  /** Tells a fault once, not at each look. */
-  const tell = (fault: string): void => {
-    if (fault !== told && fault !== '')
+  /** Records the current error and logs it only if it differs from the previous one. */
+  const reportError = (fault: string): void => {
+    if (fault !== lastError && fault !== '')
       log.warn({ file: path }, `${options.option} ${path}: ${fault}; the list stays as it is`)
-    told = fault
+    lastError = fault
   }
 
   const follow = async (): Promise<void> => folders.follow(await file.folder(stopping.signal))
-  const lookOnce = async (): Promise<void> => {
+  const checkOnce = async (): Promise<void> => {
     const found = await file.text(stopping.signal)
     if (found.kind === 'stopped' || found.kind === 'same') return
     if (found.kind === 'fault') {
       if (!found.passes) await follow()
-      return tell(found.fault)
+      return reportError(found.fault)
     }
     await follow()
-    const read = listOf(found.text, options.entries(), options.of)
-    if (!read.ok) return tell(read.faults.join('; '))
-    tell('')
+    const read = parseListFile(found.text, options.entries(), options.of)
+    if (!read.ok) return reportError(read.faults.join('; '))
+    reportError('')
     const { hashes } = read
     if (hashes.digest === committed) return
     await options.commit(hashes)
     committed = hashes.digest
-    await remember(options, committed)
+    await saveCommittedDigest(options, committed)
     log.info({ file: path, entries: hashes.count }, `${options.option}: list in force`)
   }
 
-  // One look at a time; whoever asks during one gets the next one.
+  // Checks run one at a time. All callers that arrive during a check share the next one.
   let running: Promise<void> = Promise.resolve()
   let waiting: Promise<void> | null = null
   const look = (): Promise<void> => {
@@ -88,22 +95,22 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
       waiting = null
       running = stopped
         ? Promise.resolve()
-        : lookOnce().catch((error: unknown) => {
+        : checkOnce().catch((error: unknown) => {
             if (stopped) return
-            told = `${error instanceof Error ? error.message : String(error)}; tried again`
-            log.warn({ file: path }, `${options.option} ${path}: ${told}`)
+            lastError = `${error instanceof Error ? error.message : String(error)}; tried again`
+            log.warn({ file: path }, `${options.option} ${path}: ${lastError}`)
             void wait(RETRY_MS, undefined, { ref: false, signal: stopping.signal }).then(look, () => {})
           })
       return running
     })
     return waiting
   }
-  const timer = setInterval(() => void look(), LOOK_AGAIN_MS)
+  const timer = setInterval(() => void look(), POLL_INTERVAL_MS)
   timer.unref()
   void look()
   return {
     look,
-    fault: () => (told === '' ? '' : `${options.option} ${path}: ${told}`),
+    fault: () => (lastError === '' ? '' : `${options.option} ${path}: ${lastError}`),
     stop() {
       stopped = true
       stopping.abort()
@@ -113,51 +120,60 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
   }
 }
 
-/** The folder of the name and the folder of what it points to; a swapped link changes the second. */
+/**
+ * Watches the directory that contains `path` and the directory of its symlink target. Call `follow` with the
+ * target directory, which changes when a symlink is swapped.
+ */
 function watchFolders(path: string, wake: () => void): { follow(target: string): void; close(): void } {
   const watchers = new Map<string, FSWatcher>()
   let closed = false
-  const leave = (folder: string): void => {
+  const unwatch = (folder: string): void => {
     watchers.get(folder)?.close()
     watchers.delete(folder)
   }
   return {
     follow(target) {
       const folders = new Set([dirname(resolve(path)), target])
-      for (const folder of watchers.keys()) if (!folders.has(folder)) leave(folder)
+      for (const folder of watchers.keys()) if (!folders.has(folder)) unwatch(folder)
       for (const folder of folders) {
         if (watchers.has(folder) || closed) continue
         try {
           const watcher = watch(folder, { persistent: false }, wake)
           watchers.set(folder, watcher)
-          watcher.on('error', () => leave(folder))
+          watcher.on('error', () => unwatch(folder))
         } catch {
-          // The folder is not there yet: the next look finds it.
+          // The directory does not exist yet. The next check tries again.
         }
       }
     },
     close() {
       closed = true
-      for (const folder of watchers.keys()) leave(folder)
+      for (const folder of watchers.keys()) unwatch(folder)
     },
   }
 }
 
-/** What `memory` says was committed last of this file; '' for another cluster. */
-export async function committedDigest({ memory, scope }: Memory): Promise<string> {
+/**
+ * Returns the stored digest of the last committed list, or '' if there is none or it belongs to another
+ * cluster.
+ */
+export async function committedDigest({ memory, scope }: DigestLocation): Promise<string> {
   const [of, digest = ''] = (await readFile(memory, 'utf8').catch(() => '')).trim().split(' ')
   return of === scope ? digest : ''
 }
 
-export const remember = ({ memory, scope }: Memory, digest: string): Promise<void> =>
+export const saveCommittedDigest = ({ memory, scope }: DigestLocation, digest: string): Promise<void> =>
   writeFile(memory, `${scope} ${digest}\n`)
 
-type Memory = Pick<AccessFileOptions, 'memory' | 'scope'>
+type DigestLocation = Pick<AccessFileOptions, 'memory' | 'scope'>
 
-/** A list from its text, where `entries` are in force now. */
-export function listOf(text: string, entries: number, of: Entry): ReadList {
+/**
+ * Parses a list file. `entries` is the size of the active list. A zero-byte file is rejected unless the
+ * active list is empty too.
+ */
+export function parseListFile(text: string, entries: number, of: ListEntryType): ListParseResult {
   if (text !== '' || entries === 0) return readInfoHashes(text, of)
-  // Emptied in order to be written, or a disk that is full: nobody means that.
+  // A zero-byte file is most likely about to be rewritten, or the disk is full.
   const why = `the file is empty, the list in force has ${counted(entries, 'entry', 'entries')}; a line with # alone empties it`
   return { ok: false, faults: [why] }
 }

@@ -1,6 +1,7 @@
-// The watched lists of a replica: from `--allow-list`, `--deny-list` and `--deny-networks` to the log. They
-// are in force before the first answer. Refuses: to start with a file that is missing or has a line that says
-// nothing; and to touch a list whose option is not given: `skep ctl access` may hold it.
+// Replicates the files named by `--allow-list`, `--deny-list` and `--deny-networks` through the Raft log and
+// watches them for changes. The lists are applied before the replica serves its first request. A missing or
+// invalid file fails startup. A list whose flag is not set is left alone, because `skep ctl access` may
+// manage it.
 
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
@@ -14,41 +15,48 @@ import { clusterIdOf } from '../swarm/apply.ts'
 import type { StoreBuffers } from '../swarm/layout.ts'
 import { type AnyList, DENIED_NETWORKS } from '../swarm/networks.ts'
 import { Store } from '../swarm/store.ts'
-import { type AccessFile, committedDigest, listOf, remember, watchAccessFile } from './file.ts'
-import { type Entry, INFO_HASH, type InfoHashes, NETWORK } from './info-hash-list.ts'
+import {
+  type AccessFile,
+  committedDigest,
+  parseListFile,
+  saveCommittedDigest,
+  watchAccessFile,
+} from './file.ts'
+import { INFO_HASH, type InfoHashes, type ListEntryType, NETWORK } from './info-hash-list.ts'
 
-/** Between tries to commit a list at the start, milliseconds. */
-const TRY_MS = 100
+/** Delay between attempts to commit a list at startup, in milliseconds. */
+const COMMIT_RETRY_MS = 100
 /**
- * A follower waits for a leader that takes the same list from its own file, milliseconds. One that has none,
- * as while options are changed replica by replica, must not keep it from serving for ever.
+ * How long a follower waits for the leader to commit the same list from its own file, in milliseconds. The
+ * leader may have no such file, for example during a rolling change of flags, and that must not block the
+ * follower forever.
  */
-const LEADER_MS = 10_000
+const LEADER_WAIT_MS = 10_000
 
-/** A list that this replica cannot start with; the message names file and line. */
-export class ListRefused extends Error {
+/** A list file that prevents the replica from starting. The message names the file and any invalid lines. */
+export class InvalidListError extends Error {
   readonly exitCode: number
-  constructor(message: string, passes: boolean) {
+  constructor(message: string, temporary: boolean) {
     super(message)
-    this.exitCode = passes ? TEMPORARY : USAGE
+    this.exitCode = temporary ? TEMPORARY : USAGE
   }
 }
 
 export type ListName = 'allow' | 'deny' | 'networks'
 
 type Lists = Pick<TrackerConfig, 'allowList' | 'denyList' | 'denyNetworks' | 'dataDir'>
-type First = {
+type InitialList = {
   readonly path: string
   readonly name: ListName
   readonly list: AnyList
-  readonly of: Entry
+  readonly of: ListEntryType
   readonly option: string
   readonly text: string
   readonly hashes: InfoHashes
 }
 
-/** A replica that can be asked, but does not answer anybody yet. */
-type Opened = {
+/** A replica that is open but does not serve clients yet. */
+type OpenedReplica = {
   readonly store: StoreBuffers
   readonly propose: Propose
   status(): Promise<{ readonly role: string }>
@@ -57,24 +65,27 @@ type Opened = {
 }
 
 export type AccessFiles = {
-  /** Resolves once the lists are in force; from then on their files are watched. Rejects: ListRefused. */
-  settle(replica: Opened, signal: AbortSignal): Promise<void>
-  /** Why a file is not in force, by list; '' where it is. */
+  /**
+   * Commits the initial lists and then starts watching their files. Rejects with an InvalidListError if a
+   * list cannot be applied.
+   */
+  settle(replica: OpenedReplica, signal: AbortSignal): Promise<void>
+  /** Returns, for each list, the reason why its file is not applied, or '' if it is applied. */
   faults(): Readonly<Record<ListName, string>>
   stop(): void
 }
 
-/** Reads the files that are named. Rejects: ListRefused. */
+/** Reads the configured list files. Rejects with an InvalidListError if one is unreadable or invalid. */
 export async function accessFiles(config: Lists, log: Logger, signal: AbortSignal): Promise<AccessFiles> {
-  const first: First[] = []
+  const first: InitialList[] = []
   for (const [name, path, list] of [
     ['allow', config.allowList, ALLOW],
     ['deny', config.denyList, DENY],
     ['networks', config.denyNetworks, DENIED_NETWORKS],
   ] as const)
-    if (path !== null) first.push(await readFirst(name, path, list, signal))
+    if (path !== null) first.push(await readInitialList(name, path, list, signal))
   const watched = new Map<ListName, AccessFile>()
-  const faultOf = (name: ListName): string => watched.get(name)?.fault() ?? ''
+  const errorOf = (name: ListName): string => watched.get(name)?.fault() ?? ''
   return {
     async settle(replica, until) {
       if (first.length === 0) return
@@ -83,10 +94,10 @@ export async function accessFiles(config: Lists, log: Logger, signal: AbortSigna
       await Promise.race([replica.serving, replica.failed, aborted(until)])
       for (const one of first) {
         if (until.aborted) return
-        // A cluster that was born anew has empty lists, whatever an earlier one had taken from this file.
+        // A newly bootstrapped cluster has empty lists, even if an earlier cluster committed this file.
         const scope = clusterIdOf(store)
         const memory = join(config.dataDir, `${one.name}-list.seen`)
-        await commitFirst(one, { scope, memory }, changes, replica, until, log)
+        await commitInitialList(one, { scope, memory }, changes, replica, until, log)
         const options = {
           ...{ path: one.path, option: one.option, of: one.of, scope, memory, log },
           commit: ({ bytes }: InfoHashes) => commit(changes, one.list, bytes),
@@ -95,27 +106,34 @@ export async function accessFiles(config: Lists, log: Logger, signal: AbortSigna
         watched.set(one.name, await watchAccessFile(options))
       }
     },
-    faults: () => ({ allow: faultOf('allow'), deny: faultOf('deny'), networks: faultOf('networks') }),
+    faults: () => ({ allow: errorOf('allow'), deny: errorOf('deny'), networks: errorOf('networks') }),
     stop() {
       for (const file of watched.values()) file.stop()
     },
   }
 }
 
-async function readFirst(name: ListName, path: string, list: AnyList, signal: AbortSignal): Promise<First> {
+async function readInitialList(
+  name: ListName,
+  path: string,
+  list: AnyList,
+  signal: AbortSignal,
+): Promise<InitialList> {
   const [option, of] = name === 'networks' ? ['--deny-networks', NETWORK] : [`--${name}-list`, INFO_HASH]
   const found = await new SettledFile(path).text(signal)
   if (found.kind === 'stopped' || found.kind === 'same')
     return { path, name, list, of, option, text: '', hashes: NO_HASHES }
   if (found.kind === 'fault')
-    throw new ListRefused(`${option} ${path}: ${found.fault}. ${WITHOUT}`, found.passes)
-  const read = listOf(found.text, 0, of)
-  if (!read.ok) throw new ListRefused(`${option} ${path}, ${read.faults.join('; ')}. ${WITHOUT}`, false)
+    throw new InvalidListError(`${option} ${path}: ${found.fault}. ${UNREADABLE_LIST_HINT}`, found.passes)
+  const read = parseListFile(found.text, 0, of)
+  if (!read.ok)
+    throw new InvalidListError(`${option} ${path}, ${read.faults.join('; ')}. ${UNREADABLE_LIST_HINT}`, false)
   return { path, name, list, of, option, text: found.text, hashes: read.hashes }
 }
 
 const NO_HASHES: InfoHashes = { bytes: new Uint8Array(0), count: 0, digest: '' }
-const WITHOUT = 'Nothing is served with a list that cannot be read: mend it, or leave the option out'
+const UNREADABLE_LIST_HINT =
+  'Nothing is served with a list that cannot be read: mend it, or leave the option out'
 
 const aborted = (signal: AbortSignal): Promise<void> =>
   new Promise((resolve) => {
@@ -123,47 +141,51 @@ const aborted = (signal: AbortSignal): Promise<void> =>
     signal.addEventListener('abort', () => resolve(), { once: true })
   })
 
-const inForce = (changes: Changes, list: AnyList, bytes: Uint8Array): boolean =>
+const isApplied = (changes: Changes, list: AnyList, bytes: Uint8Array): boolean =>
   changes.access(list).active && Buffer.concat(changes.infoHashes(list)).equals(bytes)
 
 async function commit(changes: Changes, list: AnyList, bytes: Uint8Array): Promise<void> {
-  // The leader reads the same file and was quicker; only a leader can change lists.
-  if (inForce(changes, list, bytes)) return
+  // The leader may have committed the same list from its own file already. Only the leader can change lists.
+  if (isApplied(changes, list, bytes)) return
   const changed = await changes.changeAccess(list, 'replace', null, bytes)
   if (changed.kind !== 'done') throw new Error(changed.why)
 }
 
-/** Until the list is in force, here or by the leader. */
-async function commitFirst(
-  { path, list, of, option, text, hashes }: First,
+/**
+ * Retries until this replica or the leader has committed the list. A follower gives up with a warning if the
+ * cluster already has another list or the wait for the leader times out.
+ */
+async function commitInitialList(
+  { path, list, of, option, text, hashes }: InitialList,
   seen: { readonly scope: string; readonly memory: string },
   changes: Changes,
-  replica: Opened,
+  replica: OpenedReplica,
   signal: AbortSignal,
   log: Logger,
 ): Promise<void> {
   if ((await committedDigest(seen)) === hashes.digest) return
-  const read = listOf(text, changes.access(list).entries, of)
-  if (!read.ok) throw new ListRefused(`${option} ${path}, ${read.faults.join('; ')}. ${WITHOUT}`, false)
-  const until = performance.now() + LEADER_MS
+  const read = parseListFile(text, changes.access(list).entries, of)
+  if (!read.ok)
+    throw new InvalidListError(`${option} ${path}, ${read.faults.join('; ')}. ${UNREADABLE_LIST_HINT}`, false)
+  const until = performance.now() + LEADER_WAIT_MS
   while (!signal.aborted) {
-    if (inForce(changes, list, hashes.bytes)) break
+    if (isApplied(changes, list, hashes.bytes)) break
     const changed = await changes.changeAccess(list, 'replace', null, hashes.bytes)
     if (changed.kind === 'done') break
     if (changed.kind === 'full' || changed.kind === 'invalid')
-      throw new ListRefused(`${option} ${path}: ${changed.why}. ${WITHOUT}`, false)
+      throw new InvalidListError(`${option} ${path}: ${changed.why}. ${UNREADABLE_LIST_HINT}`, false)
     const { role } = await replica.status()
-    const others = role !== 'leader' && (changes.access(list).revision > 0 || performance.now() > until)
-    if (others) {
+    const givesUp = role !== 'leader' && (changes.access(list).revision > 0 || performance.now() > until)
+    if (givesUp) {
       log.warn(
         { file: path },
         `${option} ${path}: the leader has not taken this list; what the cluster has stays`,
       )
       return
     }
-    await wait(TRY_MS, undefined, { signal }).catch(() => {})
+    await wait(COMMIT_RETRY_MS, undefined, { signal }).catch(() => {})
   }
   if (signal.aborted) return
-  await remember(seen, hashes.digest)
+  await saveCommittedDigest(seen, hashes.digest)
   log.info({ file: path, entries: hashes.count }, `${option}: list in force`)
 }

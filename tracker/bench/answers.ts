@@ -5,7 +5,7 @@
 
 import { ANNOUNCE_BYTES } from '@skep/wire/udp-tracker.ts'
 import { Announcer } from '../swarm/announce.ts'
-import { bornTable } from '../swarm/born.case.ts'
+import { bootstrappedTable } from '../swarm/born.case.ts'
 import { ConnectionIds } from '../swarm/connection-id.ts'
 import { BatchWriter, batchEntry } from '../swarm/entry.ts'
 import { mixInto } from '../swarm/hashing.ts'
@@ -19,10 +19,10 @@ import { ADDRESS_WORDS, Inbox, Outbox } from '../udp/slots.ts'
 import { ANNOUNCE, EVENT_STARTED, swap } from '../udp/words.ts'
 
 const BATCH = 100
-const WANTED = 30
-const [peers = 100_000, answers = 1_000_000] = process.argv.slice(2).map(Number)
+const NUM_WANT = 30
+const [peers = 100_000, responses = 1_000_000] = process.argv.slice(2).map(Number)
 
-const { store, apply } = bornTable(limitsFor(2 ** 30, false))
+const { store, apply } = bootstrappedTable(limitsFor(2 ** 30, false))
 const ids = new ConnectionIds(store)
 const ring = new ChangeRing(changeRingBuffer(1024))
 const pending = new Pending(ring.slots, 0)
@@ -33,8 +33,11 @@ const packets = new Packets({
 const [inbox, outbox] = [new Inbox(4, BATCH), new Outbox(4, BATCH, 1200)]
 const writer = new BatchWriter(1 << 16)
 
-/** Ten peers a torrent, a few large swarms, three of four seed: as `bench:rivals` has them. */
-function ask(i: number, peer: number, event: number): void {
+/**
+ * Writes an announce request to inbox slot `i`. The workload matches `bench:rivals`: ten peers per torrent on
+ * average, a few large swarms, and 75% seeders.
+ */
+function writeRequest(i: number, peer: number, event: number): void {
   const { words } = inbox
   const w = i * inbox.strideWords
   const unit = (mixInto(1, peer) >>> 0) / 2 ** 32
@@ -48,13 +51,13 @@ function ask(i: number, peer: number, event: number): void {
   words[w + 17] = (peer & 3) === 0 ? 1 : 0
   words[w + 20] = event
   words[w + 22] = peer + 1
-  words[w + 23] = swap(WANTED)
+  words[w + 23] = swap(NUM_WANT)
   words[w + 24] = 6881
   inbox.from[i * ADDRESS_WORDS + 1] = address
   inbox.lengths[i * 16 + 14] = ANNOUNCE_BYTES
 }
 
-function decide(): void {
+function handleBatch(): void {
   outbox.count = 0
   packets.ahead.ofDatagrams(inbox, 0, BATCH)
   for (let i = 0; i < BATCH; i++) {
@@ -63,7 +66,10 @@ function decide(): void {
   }
 }
 
-/** Median of the batches, microseconds for each of one: neighbours disturb few of them. */
+/**
+ * Returns the median time per operation across batches, in microseconds. The median is robust against noise
+ * from other processes.
+ */
 function timed(count: number, prepare: (first: number) => () => void): string {
   const times = Float64Array.from({ length: count / BATCH }, (_, batch) => {
     const work = prepare(batch * BATCH)
@@ -76,19 +82,19 @@ function timed(count: number, prepare: (first: number) => () => void): string {
 
 packets.begin(0, 1800, 0, false)
 const join = timed(peers, (first) => {
-  for (let i = 0; i < BATCH; i++) ask(i, first + i, EVENT_STARTED)
-  decide()
+  for (let i = 0; i < BATCH; i++) writeRequest(i, first + i, EVENT_STARTED)
+  handleBatch()
   writer.begin(1, 1, first / BATCH + 1)
   ring.take(writer.addChanges(0, ring, first, BATCH))
   for (let i = 0; i < BATCH; i++) pending.free(pending.slot(first + i))
   const entry = batchEntry(0, [writer.bytes()])
   return () => apply.apply(entry)
 })
-const answer = timed(answers, (first) => {
-  for (let i = 0; i < BATCH; i++) ask(i, (mixInto(3, first + i) >>> 1) % store.peerCount, 0)
-  return decide
+const response = timed(responses, (first) => {
+  for (let i = 0; i < BATCH; i++) writeRequest(i, (mixInto(3, first + i) >>> 1) % store.peerCount, 0)
+  return handleBatch
 })
 if (pending.count > 0 || outbox.count < BATCH) throw new Error('peers that had joined were not known')
 process.stdout.write(
-  `${store.peerCount} peers (digest ${digest(store)}): a join applied in ${join} us, an answer made in ${answer} us\n`,
+  `${store.peerCount} peers (digest ${digest(store)}): a join applied in ${join} us, an answer made in ${response} us\n`,
 )

@@ -1,6 +1,6 @@
-// npm run bench:log: synced appends a second of each log store, beside a bare file with fdatasync,
-// interleaved in one run. node tracker/bench/log.ts [rounds] [directory] Refuses: absolute promises; the disk
-// decides those. Ratios of medians are what carries.
+// Benchmark: `npm run bench:log`, or `node tracker/bench/log.ts [rounds] [directory]`. Measures synced
+// appends per second for each log store and for a plain file with fdatasync, interleaved in one run. Absolute
+// rates depend on the disk, so compare the ratios of the medians.
 
 import { closeSync, fdatasyncSync, openSync, writeSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'

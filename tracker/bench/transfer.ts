@@ -1,7 +1,7 @@
-// How fast a whole table reaches a new member, and how long the member that sends it is away from its own
-// work meanwhile. npm run bench:transfer -- [million peers, default 10]: one line a step; beside it its
-// limits: as many bytes by plain TCP, by TLS, and to the disk. Refuses: to stand in for a cluster; load/
-// measures those. Here are one snapshot, one stream, real sockets, TLS and disks.
+// Benchmark: `npm run bench:transfer -- [million peers, default 10]`. Measures how fast a snapshot of the
+// swarm table reaches a new member, and how long the sender's event loop pauses meanwhile. For comparison, it
+// also copies the same number of bytes over plain TCP, over TLS and to disk. It uses one snapshot stream with
+// real sockets, TLS and disks; load/ benchmarks whole clusters.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -21,7 +21,7 @@ import { encodeHead, partsOf } from '../replica/transfer/transfer.ts'
 import { pskRing } from '../replica/transport/psk.ts'
 import { TcpTransport } from '../replica/transport/tcp.ts'
 import { BULK, type Receiver } from '../replica/transport/transport.ts'
-import { BatchWriter, batchEntry, birthEntry } from '../swarm/entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../swarm/entry.ts'
 import { allocate, type Limits, limitsFor } from '../swarm/layout.ts'
 import { SwarmMachine } from '../swarm/machine.ts'
 import { DEFAULT_SETTINGS } from '../swarm/settings.ts'
@@ -40,7 +40,7 @@ const CONF = {
 }
 const PLAIN = 'plain TCP copy, thrown away'
 const PIECE = Buffer.alloc(256 * 1024, 1)
-/** Node's TLS with the cipher of replicas, and nothing of ours. */
+/** Baseline: Node's TLS with the replicas' cipher suite, without our transport. */
 const BARE_TLS = { ciphers: 'TLS_AES_128_GCM_SHA256', minVersion: 'TLSv1.3' } as const
 const BARE_KEY = Buffer.alloc(32, 1)
 const now = (): number => performance.now()
@@ -87,7 +87,7 @@ const transportOf = async (id: number, receiver: Receiver): Promise<{ t: TcpTran
   return { t, port: (await t.listen()).port }
 }
 
-/** The new member: takes the stream to disk, then into a table. */
+/** Runs the new member, which writes the stream to disk and then restores it into a table. */
 const receiving = async (): Promise<void> => {
   const { dir, limits, senderPort } = workerData as { dir: string; limits: Limits; senderPort: number }
   const log = await openLog(levelDisk(dir), { group: 0, loose: false })
@@ -98,20 +98,20 @@ const receiving = async (): Promise<void> => {
   })
   const { t, port } = await transportOf(RECEIVER, receiverOf({ stream: (begin) => receiver.stream(begin) }))
   t.setPeers([{ id: SENDER, name: 'r1', address: { host: '127.0.0.1', port: senderPort } }])
-  const sealed = tls.createServer({ ...BARE_TLS, pskCallback: () => BARE_KEY }, throwAway)
+  const sealed = tls.createServer({ ...BARE_TLS, pskCallback: () => BARE_KEY }, discard)
   parentPort!.postMessage({
     port,
-    plain: await portOf(createServer(throwAway)),
+    plain: await portOf(createServer(discard)),
     sealed: await portOf(sealed),
   })
 }
 
-const throwAway = (socket: Socket): void => void socket.on('data', () => {}).on('end', () => socket.end('.'))
+const discard = (socket: Socket): void => void socket.on('data', () => {}).on('end', () => socket.end('.'))
 
 const portOf = (server: Server): Promise<number> =>
   new Promise((done) => server.listen(0, '127.0.0.1', () => done((server.address() as AddressInfo).port)))
 
-/** So many bytes, until the other side has them all. */
+/** Sends `bytes` bytes and waits until the other side has received them all. */
 const copy = async (socket: Socket, bytes: number): Promise<void> => {
   for (let sent = 0; sent < bytes; sent += PIECE.length) if (!socket.write(PIECE)) await once(socket, 'drain')
   await once(socket.end(), 'data')
@@ -129,8 +129,11 @@ const install = async (log: LogStore, machine: SwarmMachine, record: SnapshotRec
   parentPort!.postMessage({ restoredMs: now() - began })
 }
 
-/** Joins at a steady pace; the longest time between two turns is what an answer would have waited. */
-class Work {
+/**
+ * Applies joins at a steady rate. The longest gap between timer ticks is the delay that a response would have
+ * had.
+ */
+class JoinLoad {
   longestMs = 0
   private readonly machine: SwarmMachine
   private readonly writer = new BatchWriter(1 << 20)
@@ -175,7 +178,9 @@ class Work {
   }
 }
 
-/** A line a step. CPU is that of both sides, which are threads of this process. */
+/**
+ * Times steps and prints one line for each. CPU time covers both sides, which are threads of this process.
+ */
 class Steps {
   private cpu = process.cpuUsage()
   private beganMs = now()
@@ -185,14 +190,14 @@ class Steps {
     this.beganMs = now()
   }
 
-  /** The next one begins. */
+  /** Prints the step's result and starts timing the next one. */
   end(what: string, bytes: number, more: { pauseMs?: number; ms?: number } = {}): void {
     const { pauseMs, ms = now() - this.beganMs } = more
     const { user, system } = process.cpuUsage(this.cpu)
     const speed = `${(ms / 1000).toFixed(2)} s, ${(bytes / ms / 1000).toFixed(0)} MB/s`
-    const price = `${(((user + system) * 1000) / bytes).toFixed(2)} ns CPU a byte`
+    const cpuCost = `${(((user + system) * 1000) / bytes).toFixed(2)} ns CPU a byte`
     const pause = pauseMs === undefined ? '' : `, longest pause ${pauseMs.toFixed(1)} ms`
-    console.log(`${what.padEnd(34)} ${speed}, ${price}${pause}`)
+    console.log(`${what.padEnd(34)} ${speed}, ${cpuCost}${pause}`)
     this.begin()
   }
 }
@@ -214,9 +219,14 @@ const sending = async (millions: number): Promise<void> => {
   const dir = mkdtempSync(join(tmpdir(), 'skep-bench-transfer-'))
   const limits = limitsFor(Math.max(64, millions * 60) << 20, false)
   const machine = machineOf(limits)
-  const birth = { clusterId: CLUSTER, hashSeed: randomBytes(4).readInt32LE(), idKey: [1, 2] as const, limits }
-  machine.apply(2, 1, birthEntry({ ...birth, settings: DEFAULT_SETTINGS, level: 1 }))
-  const work = new Work(machine)
+  const bootstrap = {
+    clusterId: CLUSTER,
+    hashSeed: randomBytes(4).readInt32LE(),
+    idKey: [1, 2] as const,
+    limits,
+  }
+  machine.apply(2, 1, bootstrapEntry({ ...bootstrap, settings: DEFAULT_SETTINGS, level: 1 }))
+  const work = new JoinLoad(machine)
   for (let i = 0; i < millions * 1e6; i += 4000) work.joins(4000)
   const log = await openLog(levelDisk(join(dir, 'a')), { group: 0, loose: false })
 
@@ -244,16 +254,16 @@ const sending = async (millions: number): Promise<void> => {
   const worker = new Worker(new URL(import.meta.url), {
     workerData: { dir: join(dir, 'b'), limits, senderPort },
   })
-  const told = (): Promise<Record<string, number>> =>
+  const nextMessage = (): Promise<Record<string, number>> =>
     new Promise((resolve) => worker.once('message', resolve))
-  const ports = await told()
+  const ports = await nextMessage()
   t.setPeers([{ id: RECEIVER, name: 'r2', address: { host: '127.0.0.1', port: ports.port! } }])
   await up
 
   steps.begin()
   await copy(connect(ports.plain!, '127.0.0.1'), bytes)
   steps.end(PLAIN, bytes)
-  const restored = told()
+  const restored = nextMessage()
   work.start()
   const out = t.openStream(0, RECEIVER, encodeHead(record, msgSnap(record)), record.bytes)
   await out.first
@@ -272,7 +282,7 @@ const sending = async (millions: number): Promise<void> => {
   process.exit(0)
 }
 
-/** MsgSnap of the record, as the core would write it. */
+/** Encodes a MsgSnap for the record, as the Raft core would. */
 const msgSnap = (record: SnapshotRecord): Uint8Array => {
   const varint = (n: number): number[] => (n < 128 ? [n] : [(n % 128) | 128, ...varint(Math.floor(n / 128))])
   const field = (number: number, b: ArrayLike<number>): number[] => [

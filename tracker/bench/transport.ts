@@ -1,7 +1,7 @@
-// What talking costs: CPU of a frame there and one back (both ends in this process), plain and with the
-// network key; and the bytes that really go over the line for each change and each refresh, heads,
-// acknowledgements, notices and TLS included. Refuses: to judge. Run it alone; ratios of one run count, not
-// figures of two.
+// Benchmarks the replica transport. Measures the CPU cost of a frame round trip (both ends in this process),
+// in plaintext and with the network key. Also measures the bytes on the wire per change and per refresh,
+// including headers, acknowledgments, commit notifications and TLS. Run it on an idle machine, and compare
+// only figures from the same run.
 
 import { connect, createServer, type Socket } from 'node:net'
 import { loadCore } from '@skep/raft'
@@ -13,9 +13,12 @@ import type { Address, Receiver } from '../replica/transport/transport.ts'
 
 const PAIRS = 10_000
 const ROUNDS = 5
-/** The log's layout (IPv4, no details): a change, a touch, and around a batch of one member in one entry. */
+/**
+ * Sizes in the log (IPv4, without peer details): a change, a refresh, and the overhead of an entry with one
+ * member's batch.
+ */
 const CHANGE_BYTES = 32
-const TOUCH_BYTES = 4
+const REFRESH_BYTES = 4
 const BATCH_BYTES = 16 + 24 + 16
 const CYCLES = 200
 
@@ -35,7 +38,7 @@ const open = async (id: number, security: Security): Promise<End & { address: Ad
     started: () => {},
     refused: (member, refusal) => console.error(`refused by ${member}: ${refusal.sentence}`),
     changed: () => {},
-    turnedAway: (from, sentence) => console.error(`turned away ${from}: ${sentence}`),
+    turnedAway: (from, reason) => console.error(`turned away ${from}: ${reason}`),
     stream: () => ({ code: 'malformed', sentence: 'none here' }),
     question: async (q) => q,
   }
@@ -46,14 +49,14 @@ const open = async (id: number, security: Security): Promise<End & { address: Ad
     receiver,
     now: () => performance.now(),
     random: Math.random,
-    // Pings would be counted as bytes of changes.
+    // Effectively disables pings, which would distort the byte counts.
     keepaliveMs: 600_000,
     missed: 2,
   })
   return Object.assign(end, { address: await end.transport.listen() })
 }
 
-/** Two members; `through` may put something between them. */
+/** Connects two members. `through` may insert a proxy between them. */
 const pair = async (
   security: Security,
   through: (a: Address) => Promise<Address>,
@@ -72,12 +75,12 @@ const raft = (type: number, bytes: number): Uint8Array => {
   return message
 }
 
-/** Microseconds of CPU for a frame of `there` bytes and one of `back` bytes. */
+/** Returns the CPU microseconds for one request frame and one response frame of the given sizes. */
 const cpuOfPair = async (security: Security, there: number, back: number): Promise<number> => {
   const [a, b, close] = await pair(security, async (x) => x)
-  const [question, answer] = [raft(MSG_APP, there), raft(MSG_APP_RESP, back)]
+  const [question, response] = [raft(MSG_APP, there), raft(MSG_APP_RESP, back)]
   b.arrived = () => {
-    b.transport.send(0, 1, answer)
+    b.transport.send(0, 1, response)
     b.transport.flush()
   }
   const run = (pairs: number): Promise<void> =>
@@ -102,7 +105,7 @@ const cpuOfPair = async (security: Security, there: number, back: number): Promi
   return (user + system) / PAIRS
 }
 
-/** A relay that counts: what passes is what is on the line above TCP. */
+/** Returns a TCP proxy that counts the payload bytes that pass through it. */
 const counting = (): {
   through: (to: Address) => Promise<Address>
   bytes: () => number
@@ -132,8 +135,8 @@ const counting = (): {
 }
 
 /**
- * The messages of one cycle between a leader and a follower, from the real core: append, answer, notice,
- * answer.
+ * Returns the messages of one replication cycle between a leader and a follower, produced by the real Raft
+ * core: append, response, commit notification, response.
  */
 const cycleOf = async (entryBytes: number): Promise<{ from: number; data: Uint8Array }[]> => {
   const core = await loadCore()
@@ -153,8 +156,8 @@ const cycleOf = async (entryBytes: number): Promise<{ from: number; data: Uint8A
       applied: 1_000_000,
     }),
   )
-  const said: { from: number; data: Uint8Array }[] = []
-  const settle = (): void => {
+  const sent: { from: number; data: Uint8Array }[] = []
+  const runUntilIdle = (): void => {
     for (let more = true; more; ) {
       more = false
       for (const [i, group] of groups.entries()) {
@@ -164,24 +167,26 @@ const cycleOf = async (entryBytes: number): Promise<{ from: number; data: Uint8A
         const messages = ready.messages.map((m) => Uint8Array.from(m.data))
         core.advance(group)
         for (const data of messages) {
-          said.push({ from: i + 1, data })
+          sent.push({ from: i + 1, data })
           core.step(groups[1 - i]!, data)
         }
       }
     }
   }
   core.campaign(groups[0]!)
-  settle()
-  // The second proposal: the first one ends the leader's probing.
+  runUntilIdle()
+  // Record the second proposal. The first one moves the follower out of the probe state.
   for (let i = 0; i < 2; i++) {
-    said.length = 0
+    sent.length = 0
     core.propose(groups[0]!, new Uint8Array(entryBytes))
-    settle()
+    runUntilIdle()
   }
-  return said.slice()
+  return sent.slice()
 }
 
-/** Bytes on the line for each of `count` items of a batch, the whole cycle of one link counted. */
+/**
+ * Returns the wire bytes per item for a batch of `count` items, over a full replication cycle on one link.
+ */
 const bytesEach = async (
   security: Security,
   count: number,
@@ -240,8 +245,8 @@ const main = async (): Promise<void> => {
   for (const [count, what, size] of [
     [100, 'changes', CHANGE_BYTES],
     [400, 'changes', CHANGE_BYTES],
-    [1000, 'refreshes', TOUCH_BYTES],
-    [10_000, 'refreshes', TOUCH_BYTES],
+    [1000, 'refreshes', REFRESH_BYTES],
+    [10_000, 'refreshes', REFRESH_BYTES],
   ] as const) {
     const leader = await bytesEach(secured, count, size, false)
     const follower = await bytesEach(secured, count, size, true)

@@ -1,17 +1,20 @@
-// How much each of many has asked for lately, in a table of fixed size: what is remembered is halved every
-// few seconds, and whoever asked for least gives its place to the next one. Those who ask for much are never
-// forgotten, and nobody is charged for another. Refuses: to grow, to allocate after it was made, clocks.
+// Decaying per-key counters ("levels") in a fixed-size, set-associative table. All counters are halved once
+// per epoch. A new key evicts the lowest counter in its set, so heavy hitters stay and no key inherits
+// another's count. Nothing is allocated after construction, and the caller supplies the time.
 
-/** Places among which one is looked for: one cache line. */
+/** Slots per set. One set fills a cache line. */
 const WAYS = 4
-/** Words of a place: key (0: free), level, epoch of that level, unused. */
-const PLACE = 4
-const SET = WAYS * PLACE
+/** Words per slot: key (0 if free), level, epoch of the level, unused. */
+const SLOT_WORDS = 4
+const SET_WORDS = WAYS * SLOT_WORDS
 
-/** Unless said otherwise levels are halved this often: a steady rate r a second stands at 4 to 8 times r. */
+/**
+ * Default interval at which levels are halved, in milliseconds. A steady rate of r per second gives a level
+ * between 4r and 8r.
+ */
 export const EPOCH_MS = 4000
-/** No level rises beyond: whoever floods for hours is forgiven within minutes. */
-const LEVEL_MOST = 1 << 24
+/** Upper bound on a level, so that it decays within minutes even after hours of flooding. */
+const MAX_LEVEL = 1 << 24
 
 export class Levels {
   private readonly words: Int32Array
@@ -20,48 +23,51 @@ export class Levels {
   private readonly epochMs: number
   private epoch = 0
 
-  /** `places`: a power of two, at least 8; `seed`: so that nobody can choose whose place to take. */
-  constructor(places: number, seed: number, epochMs = EPOCH_MS) {
-    this.words = new Int32Array(places * PLACE)
-    this.shift = 32 - Math.log2(places / WAYS)
+  /**
+   * `slots` must be a power of two and at least 8. `seed` prevents an attacker from choosing which key to
+   * evict.
+   */
+  constructor(slots: number, seed: number, epochMs = EPOCH_MS) {
+    this.words = new Int32Array(slots * SLOT_WORDS)
+    this.shift = 32 - Math.log2(slots / WAYS)
     this.seed = seed
     this.epochMs = epochMs
   }
 
-  /** Time goes on. */
+  /** Sets the current time. */
   at(nowMs: number): void {
     this.epoch = Math.floor(nowMs / this.epochMs) | 0
   }
 
-  /** The level of a key, nothing added. */
+  /** Returns the level of a key without adding to it. */
   of(key: number): number {
     return this.charge(key, 0)
   }
 
-  /** Adds `cost` to a key; returns its level. */
+  /** Adds `cost` to a key and returns its new level. */
   charge(key: number, cost: number): number {
     const { words, epoch } = this
-    // 0 says that a place is free.
-    const own = key === 0 ? 1 : key
-    const first = (Math.imul(own ^ this.seed, 0x9e3779b1) >>> this.shift) * SET
-    let least = first
-    let leastLevel = LEVEL_MOST + 1
-    for (let at = first; at < first + SET; at += PLACE) {
-      const passed = epoch - words[at + 2]!
-      const level = passed > 30 ? 0 : words[at + 1]! >> passed
-      if (words[at] === own) {
-        const now = Math.min(level + cost, LEVEL_MOST)
+    // Key 0 is reserved for free slots.
+    const storedKey = key === 0 ? 1 : key
+    const first = (Math.imul(storedKey ^ this.seed, 0x9e3779b1) >>> this.shift) * SET_WORDS
+    let victim = first
+    let victimLevel = MAX_LEVEL + 1
+    for (let at = first; at < first + SET_WORDS; at += SLOT_WORDS) {
+      const elapsedEpochs = epoch - words[at + 2]!
+      const level = elapsedEpochs > 30 ? 0 : words[at + 1]! >> elapsedEpochs
+      if (words[at] === storedKey) {
+        const now = Math.min(level + cost, MAX_LEVEL)
         words[at + 1] = now
         words[at + 2] = epoch
         return now
       }
-      if (level >= leastLevel) continue
-      least = at
-      leastLevel = level
+      if (level >= victimLevel) continue
+      victim = at
+      victimLevel = level
     }
-    words[least] = own
-    words[least + 1] = cost
-    words[least + 2] = epoch
+    words[victim] = storedKey
+    words[victim + 1] = cost
+    words[victim + 2] = epoch
     return cost
   }
 }

@@ -1,4 +1,4 @@
-// The networks that flood are named while datagrams are lost, and nobody else is.
+// Tests that the packet loss warning names the flooding networks and no others.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -12,7 +12,7 @@ const talker = (kind: number, bytes: number[], share: number): Talker => ({
 const flood = [talker(4, [198, 51, 100], 0.4), talker(6, [0x20, 1, 0xd, 0xb8, 0, 7], 0.2)]
 const honest = [talker(4, [203, 0, 113], 0.01)]
 
-test('who sends most is named while datagrams are lost and a minute longer, whoever sends then', () => {
+test('names the top senders during packet loss and keeps the same names for one more minute', () => {
   const losses = new Losses()
   losses.look(0, () => flood, 0)
   assert.deepEqual(losses.warnings(), [])
@@ -25,7 +25,7 @@ test('who sends most is named while datagrams are lost and a minute longer, whoe
   assert.deepEqual(losses.warnings(), [])
 })
 
-test('a replica that was paused names those whom it hears first', () => {
+test('after a pause of the replica, names the first senders that it samples', () => {
   const losses = new Losses()
   losses.look(5, () => [], 1000)
   losses.look(5, () => flood, 2000)

@@ -1,37 +1,45 @@
-// Who asked most while datagrams were lost: networks that an admin is told of then, and for a minute
-// afterwards. Refuses: to name anybody while all is well, or who asks for little.
+// Produces the warning that names the busiest networks while UDP datagrams are being dropped. The warning
+// stays for one minute after the last loss.
 
 import { networkOf, type Talker } from './talkers.ts'
 
-/** Below this share of all that came nobody is named. */
-const NAMED_SHARE = 0.02
-/** After the last loss, milliseconds. */
-const SHOWN_MS = 60_000
-/** Whoever was paused has heard nobody while datagrams were lost: it looks on for so long, milliseconds. */
-const LATE_MS = 10_000
+/** Minimum share of all traffic for a network to be named. */
+const MIN_REPORTED_SHARE = 0.02
+/** How long the warning stays after the last loss, in milliseconds. */
+const WARNING_DURATION_MS = 60_000
+/**
+ * How long after a loss to keep looking for senders if none was found, in milliseconds. A process that was
+ * paused has no samples from the time of the loss.
+ */
+const SAMPLE_GRACE_MS = 10_000
 
 export class Losses {
   private lost = 0
   private lostMs = Number.NEGATIVE_INFINITY
-  private named: readonly Talker[] = []
+  private reported: readonly Talker[] = []
 
-  /** Every second. `lost`: datagrams since start; `networks`: who asks most now, the heaviest first. */
+  /**
+   * Updates the warning. Call once per second. `lost` is the total of dropped datagrams since startup.
+   * `networks` returns the current top senders, busiest first.
+   */
   look(lost: number, networks: () => readonly Talker[], nowMs: number): void {
     if (lost > this.lost) this.lostMs = nowMs
     const since = nowMs - this.lostMs
-    if (lost > this.lost || (this.named.length === 0 && since < LATE_MS))
-      this.named = networks().filter(({ share }) => share >= NAMED_SHARE)
-    else if (since >= SHOWN_MS) this.named = []
+    if (lost > this.lost || (this.reported.length === 0 && since < SAMPLE_GRACE_MS))
+      this.reported = networks().filter(({ share }) => share >= MIN_REPORTED_SHARE)
+    else if (since >= WARNING_DURATION_MS) this.reported = []
     this.lost = lost
   }
 
-  /** For `skep ctl status`. */
+  /** Returns the warnings for `skep ctl status`. */
   warnings(): string[] {
-    const told = this.named.map((talker) => `${networkOf(talker)} (${Math.round(talker.share * 100)} %)`)
-    return told.length === 0
+    const descriptions = this.reported.map(
+      (talker) => `${networkOf(talker)} (${Math.round(talker.share * 100)} %)`,
+    )
+    return descriptions.length === 0
       ? []
       : [
-          `more datagrams come than are read, and some are lost; of a sample most came from ${told.join(', ')}`,
+          `more datagrams come than are read, and some are lost; of a sample most came from ${descriptions.join(', ')}`,
         ]
   }
 }

@@ -1,26 +1,37 @@
-// Who asks most now, and for which torrents: a sample of what comes, counted by space-saving (Metwally et al.
-// 2005) in shared memory, and halved every few seconds, so that it tells of the last ones. For an admin who
-// asks (`skep ctl top`), never for labels. Refuses: to decide anything, and to grow with those who ask.
+// Tracks the busiest networks and torrents for `skep ctl top`. Requests are sampled and counted in fixed-size
+// shared memory with the Space-Saving algorithm (Metwally et al., 2005). Counts are halved every few seconds,
+// so they reflect recent traffic. The results are informational only and are never used as metric labels.
 
 import { formatNetwork } from '@skep/wire/network.ts'
 
-/** Networks and torrents counted at once, each: what has a larger share than one in so many is among them. */
+/**
+ * Number of counters for networks, and also for torrents. Any key with a share above 1/ENTRIES has a counter.
+ */
 const ENTRIES = 64
-/** Most that are told. */
-const TOLD_MOST = 20
-/** Counts are halved this often: a rate r stands at r times this, and what came since. */
+/** Maximum number of networks, and of torrents, in a report. */
+const MAX_REPORTED = 20
+/**
+ * Interval at which counts are halved, in milliseconds. A steady rate r gives a count of r times the sum of
+ * this interval and the time since the last halving.
+ */
 const HALVE_MS = 4000
-/** Samples a second, about. */
-const SAMPLES = 500
+/** Approximate number of samples per second. */
+const SAMPLES_PER_SECOND = 500
 
-/** What became of the last datagram of a network. */
+/** The action taken on a network's most recent sampled request: served, rate-limited or denied. */
 export const SERVED = 0
-export const HELD = 1
+export const RATE_LIMITED = 1
 export const DENIED = 2
 
-// Words: 0 when it was halved last (milliseconds, 31 bits), 1 all that came, 2 all announces; then of each
-// network and each torrent: 0 free, 1 torrent, 4 or 6; five words of it; count; what became of the last one;
-// what the count took over from others.
+// Buffer layout in 32-bit words. The header is followed by the network entries and then the torrent entries.
+// header  0    time of the last halving (milliseconds, 31 bits)
+//         1    count of all requests
+//         2    count of all announces
+// entry   0    kind: 0 free, 1 torrent, 4 IPv4, 6 IPv6
+//         1-5  key
+//         6    count
+//         7    last action
+//         8    count inherited from evicted keys (the maximum overestimate)
 const HEAD_WORDS = 4
 const ENTRY_WORDS = 9
 const TORRENTS = HEAD_WORDS + ENTRIES * ENTRY_WORDS
@@ -28,25 +39,25 @@ const TORRENTS = HEAD_WORDS + ENTRIES * ENTRY_WORDS
 export const talkersBuffer = (): SharedArrayBuffer =>
   new SharedArrayBuffer((TORRENTS + ENTRIES * ENTRY_WORDS) * 4)
 
-/** One front end's end. */
+/** Records the samples of one front end. */
 export class Talkers {
   private readonly words: Int32Array
   private readonly key = new Int32Array(5)
   private halvedMs = 0
-  private every = 1
-  private since = 0
+  private sampleEvery = 1
+  private sinceSample = 0
 
   constructor(buffer: SharedArrayBuffer) {
     this.words = new Int32Array(buffer)
   }
 
-  /** Now and then, at least every second. */
+  /** Halves the counts and adjusts the sampling rate when due. Call at least once per second. */
   look(nowMs: number): void {
-    const passed = nowMs - this.halvedMs
-    if (passed < HALVE_MS) return
+    const elapsedMs = nowMs - this.halvedMs
+    if (elapsedMs < HALVE_MS) return
     const { words } = this
-    this.every = Math.max(1, Math.floor(words[1]! / (HALVE_MS / 500) / SAMPLES))
-    const by = passed < HALVE_MS * 2 ? 1 : 31
+    this.sampleEvery = Math.max(1, Math.floor(words[1]! / (HALVE_MS / 500) / SAMPLES_PER_SECOND))
+    const by = elapsedMs < HALVE_MS * 2 ? 1 : 31
     words[1]! >>= by
     words[2]! >>= by
     for (let at = HEAD_WORDS; at < words.length; at += ENTRY_WORDS) {
@@ -57,16 +68,19 @@ export class Talkers {
     words[0] = nowMs & 0x7fffffff
   }
 
-  /** `n` more came. For how many shall one of them stand? 0: none is asked for yet. */
+  /**
+   * Counts `n` more requests. Returns the weight with which to record one of them as a sample, or 0 if no
+   * sample is due.
+   */
   weight(n: number): number {
-    this.since += n
-    if (this.since < this.every) return 0
-    const weight = this.since
-    this.since = 0
+    this.sinceSample += n
+    if (this.sinceSample < this.sampleEvery) return 0
+    const weight = this.sinceSample
+    this.sinceSample = 0
     return weight
   }
 
-  /** One announce, from an address as change records have it. */
+  /** Counts one announce and samples it if due. The address is in the format of change records. */
   announce(v6: boolean, address: Int32Array, infoHash: Int32Array, fate: number): void {
     const weight = this.weight(1)
     if (weight === 0) return
@@ -74,7 +88,10 @@ export class Talkers {
     this.torrent(infoHash, 0, weight)
   }
 
-  /** Raw words of an address; IPv4 in `a0`. */
+  /**
+   * Records a sample for the network of an address. The address is given as words in network order; IPv4 uses
+   * only `a0`.
+   */
   network(a0: number, a1: number, v6: boolean, weight: number, fate: number): void {
     const { key } = this
     key.fill(0)
@@ -84,7 +101,7 @@ export class Talkers {
     this.count(HEAD_WORDS, v6 ? 6 : 4, weight, fate)
   }
 
-  /** The info_hash at words[at]. */
+  /** Records a sample for the info_hash at words[at..]. */
   torrent(words: Int32Array, at: number, weight: number): void {
     for (let i = 0; i < 5; i++) this.key[i] = words[at + i]!
     this.words[2]! += weight
@@ -93,20 +110,20 @@ export class Talkers {
 
   private count(from: number, kind: number, weight: number, fate: number): void {
     const { words, key } = this
-    let least = from
+    let victim = from
     for (let at = from; at < from + ENTRIES * ENTRY_WORDS; at += ENTRY_WORDS) {
       if (words[at + 1] === key[0] && words[at + 2] === key[1] && words[at] === kind && this.same(at)) {
         words[at + 6]! += weight
         words[at + 7] = fate
         return
       }
-      if (words[at + 6]! < words[least + 6]!) least = at
+      if (words[at + 6]! < words[victim + 6]!) victim = at
     }
-    words[least] = kind
-    words.set(key, least + 1)
-    words[least + 8] = words[least + 6]!
-    words[least + 6]! += weight
-    words[least + 7] = fate
+    words[victim] = kind
+    words.set(key, victim + 1)
+    words[victim + 8] = words[victim + 6]!
+    words[victim + 6]! += weight
+    words[victim + 7] = fate
   }
 
   private same(at: number): boolean {
@@ -116,17 +133,17 @@ export class Talkers {
 }
 
 export type Talker = {
-  /** 4 or 6; 1: a torrent. */
+  /** 4 for an IPv4 network, 6 for an IPv6 network, 1 for a torrent. */
   readonly kind: number
-  /** Raw bytes: /24 or /48 of an address, or an info_hash. */
+  /** The /24 or /48 prefix, or the info_hash. */
   readonly bytes: Uint8Array
   readonly perSecond: number
-  /** Of all that came, or of all announces. */
+  /** Fraction of all requests (for a network) or of all announces (for a torrent). */
   readonly share: number
   readonly fate: number
 }
 
-/** 192.0.2.0/24 or 2001:db8:1::/48. */
+/** Formats a talker's network, for example as 192.0.2.0/24 or 2001:db8:1::/48. */
 export function networkOf({ kind, bytes }: Talker): string {
   const network = new Uint8Array(20)
   network[3] = kind === 4 ? 96 + 24 : 48
@@ -135,7 +152,7 @@ export function networkOf({ kind, bytes }: Talker): string {
   return formatNetwork(network)
 }
 
-/** Of all front ends, the heaviest first. */
+/** Merges the buffers of all front ends and returns the top networks and torrents, busiest first. */
 export function talkersOf(
   buffers: readonly SharedArrayBuffer[],
   nowMs: number,
@@ -144,10 +161,10 @@ export function talkersOf(
   const sums = [new Map<string, Talker>(), new Map<string, Talker>()]
   for (const buffer of buffers) {
     const words = new Int32Array(buffer)
-    const passed = ((nowMs & 0x7fffffff) - words[0]!) & 0x7fffffff
-    // Silent for long: nobody has halved them.
-    if (passed > HALVE_MS * 4) continue
-    const seconds = (HALVE_MS + passed) / 1000
+    const elapsedMs = ((nowMs & 0x7fffffff) - words[0]!) & 0x7fffffff
+    // The front end has been idle, so its counts were not halved and are stale.
+    if (elapsedMs > HALVE_MS * 4) continue
+    const seconds = (HALVE_MS + elapsedMs) / 1000
     for (const [which, from] of [HEAD_WORDS, TORRENTS].entries()) {
       all[which]! += words[1 + which]! / seconds
       for (let at = from; at < from + ENTRIES * ENTRY_WORDS; at += ENTRY_WORDS) {
@@ -164,7 +181,7 @@ export function talkersOf(
   const [networks, torrents] = sums.map((found, which) =>
     [...found.values()]
       .sort((a, b) => b.perSecond - a.perSecond)
-      .slice(0, TOLD_MOST)
+      .slice(0, MAX_REPORTED)
       .map((talker) => ({ ...talker, share: Math.min(1, talker.perSecond / all[which]!) })),
   )
   return { networks: networks!, torrents: torrents! }

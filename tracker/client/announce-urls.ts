@@ -1,27 +1,30 @@
-// Under which URLs clients announce at the replicas that were named: as each says of itself at /stats.
-// Refuses: to wait long; a replica that does not answer is left out.
+// Fetches the announce URLs that replicas advertise at /stats. Replicas that do not respond quickly are
+// skipped.
 
-const PATIENCE_MS = 3000
-const URLS_MOST = 16
+const TIMEOUT_MS = 3000
+const MAX_URLS = 16
 
-/** `urls`: base URLs. In their order, by UDP first; one that is silent is left out, but for the only one. */
+/**
+ * Returns the announce URLs of the replicas at these base URLs, in order and without duplicates. If none
+ * responds, falls back to the first base URL's /announce.
+ */
 export async function announceUrls(urls: readonly string[]): Promise<readonly string[]> {
-  const told = await Promise.all(urls.map(announceUrlsOf))
-  const all = [...new Set(told.flat())]
+  const advertised = await Promise.all(urls.map(announceUrlsOf))
+  const all = [...new Set(advertised.flat())]
   return all.length > 0 ? all : [`${urls[0]}/announce`]
 }
 
 async function announceUrlsOf(url: string): Promise<readonly string[]> {
   try {
-    const answer = await fetch(`${url}/stats`, {
+    const response = await fetch(`${url}/stats`, {
       headers: { accept: 'application/json' },
-      signal: AbortSignal.timeout(PATIENCE_MS),
+      signal: AbortSignal.timeout(TIMEOUT_MS),
     })
-    const { announce } = (await answer.json()) as { announce?: unknown }
+    const { announce } = (await response.json()) as { announce?: unknown }
     const list = Array.isArray(announce) ? announce : []
     return list
       .filter((one): one is string => typeof one === 'string' && URL.canParse(one))
-      .slice(0, URLS_MOST)
+      .slice(0, MAX_URLS)
   } catch {
     return []
   }

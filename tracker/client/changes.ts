@@ -1,16 +1,17 @@
-// What a watcher sees as lines of JSON, one a change: for programs that read a pipe.
-// Refuses: to hold what a reader does not take.
+// Prints WatchSwarms updates as JSON lines, one per change, for use in pipes. Respects backpressure from the
+// reader.
 
 import { once } from 'node:events'
 import { complain } from '@skep/cli/complain.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import type { WatchSwarmsResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { hex, peerJson, swarmJson } from './swarm.ts'
-import type { Seen } from './watch.ts'
+import type { SwarmWatchEvent } from './watch.ts'
 
 /**
- * `anew`: what was said before is void, all swarms follow. `swarm`: it is new, or differs. `gone`. `peers`:
- * all of a swarm, as many as the tracker tells.
+ * Splits a message into change objects. `anew`: discard all earlier state; a full listing follows. `gone`: a
+ * swarm was removed. `swarm`: a swarm was added or changed. `peers`: a swarm's current peers, up to the
+ * tracker's limit.
  */
 export function changesOf({ anew, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): object[] {
   return [
@@ -24,7 +25,7 @@ export function changesOf({ anew, swarms, gone, peers }: Omit<WatchSwarmsRespons
   ]
 }
 
-export async function printChanges(seen: AsyncIterable<Seen>): Promise<number> {
+export async function printChanges(seen: AsyncIterable<SwarmWatchEvent>): Promise<number> {
   for await (const one of seen) {
     if (one.kind === 'lost') complain(`${one.why}; trying again`)
     else

@@ -1,5 +1,5 @@
-// What the commands of the typed service's clients are given: where the tracker is, and by which token they
-// ask. Refuses: to print a token; errors name the file that it came from.
+// Connection options shared by the commands that call the tracker's gRPC/Connect API: its address and the
+// bearer token. Errors name the token's source, never the token itself.
 
 import type { AgentOptions } from 'node:https'
 import { Code } from '@connectrpc/connect'
@@ -15,14 +15,14 @@ import {
   readNetworkKeys,
 } from '../keys/network-key.ts'
 import { givenToken, TOKEN_FILE } from '../keys/token-file.ts'
-import { placesOf } from './places.ts'
+import { parseEndpoints } from './places.ts'
 import { CallError, Service } from './service.ts'
 
-/** Reads lists of swarms; or may do everything. */
-type Right = 'read' | 'control'
+/** `read` allows listing swarms. `control` allows everything. */
+type Permission = 'read' | 'control'
 
-/** `--http`, and where the token is from. */
-export const addGiven = (command: Command): Command =>
+/** Adds `--http` and the flags that select the token and CA. */
+export const addConnectionFlags = (command: Command): Command =>
   addConfigFlags(command, ['dataDir', 'networkKeyFile'])
     .option(
       '--http <host:port,...>',
@@ -31,43 +31,45 @@ export const addGiven = (command: Command): Command =>
     .option(...TOKEN_FILE)
     .option(...CA_OPTION)
 
-export type Given = {
+export type ConnectionOptions = {
   readonly urls: readonly string[]
-  /** Whom to believe by https; null: nothing was said of it. */
+  /** TLS trust options for HTTPS, or null if none were given. */
   readonly secure: AgentOptions | null
-  /** Rejects: CallError, where there is no token. */
-  readonly tokens: (right: Right) => Promise<readonly string[]>
-  /** Where `tokens` are from, and what names others. */
+  /** Returns the tokens for a permission. Rejects with `CallError` if there is none. */
+  readonly tokens: (permission: Permission) => Promise<readonly string[]>
+  /** Describes where the tokens come from and how to select others, for error messages. */
   readonly source: string
 }
 
-/** Throws UsageError. */
-export function givenOf(command: Command, environment: NodeJS.ProcessEnv): Given {
+/** Reads the connection options from the flags and the environment. Throws `UsageError`. */
+export function connectionOptionsOf(command: Command, environment: NodeJS.ProcessEnv): ConnectionOptions {
   const { config } = configOf(command, environment)
   const { http, tokenFile, ca } = command.opts<{ http?: string; tokenFile?: string; ca?: string }>()
   const secure = secureOptions(ca)
-  const places = placesOf(http ?? '127.0.0.1', config.httpPort)
-  const urls = secure === null ? places : places.map((url) => url.replace(/^http:/, 'https:'))
+  const baseUrls = parseEndpoints(http ?? '127.0.0.1', config.httpPort)
+  const urls = secure === null ? baseUrls : baseUrls.map((url) => url.replace(/^http:/, 'https:'))
   const given = givenToken(tokenFile, environment)
   if (given !== null) return { urls, secure, source: given.source, tokens: async () => [await given.read()] }
   const path = networkKeyPath(config.dataDir, config.networkKeyFile)
   const make = { read: listingToken, control: controlToken }
-  const mend =
+  const hint =
     "name the replica's folder by --data-dir, its key by --network-key-file, or a token by --token-file"
   return {
     ...{ urls, secure },
-    source: `${path}; ${mend}`,
-    tokens: async (right) => {
+    source: `${path}; ${hint}`,
+    tokens: async (permission) => {
       try {
-        return (await readNetworkKeys(path)).keys.map(make[right])
+        return (await readNetworkKeys(path)).keys.map(make[permission])
       } catch (error) {
         if (!(error instanceof NetworkKeyError)) throw error
-        throw new CallError(`no token: ${error.message}; ${mend}`, FAILURE, Code.Unauthenticated)
+        throw new CallError(`no token: ${error.message}; ${hint}`, FAILURE, Code.Unauthenticated)
       }
     },
   }
 }
 
-/** A client that shows a token. Rejects: CallError. */
-export const servedWith = async (given: Given, right: Right): Promise<Service> =>
-  new Service(given, await given.tokens(right))
+/** Returns an authenticated client. Rejects with `CallError`. */
+export const authenticatedService = async (
+  given: ConnectionOptions,
+  permission: Permission,
+): Promise<Service> => new Service(given, await given.tokens(permission))

@@ -1,5 +1,5 @@
-// skep swarms list: page by page to the end or the limit; or live, as a table on a terminal and as lines of
-// JSON elsewhere. Refuses: to hold more than a page, unless it watches.
+// Implements `skep swarms list`. Prints swarms page by page, holding only one page in memory. In watch mode
+// it shows a live table on a terminal and prints JSON lines otherwise.
 
 import { once } from 'node:events'
 import { OK } from '@skep/cli/exit-codes.ts'
@@ -14,7 +14,7 @@ import { swarmJson } from './swarm.ts'
 import { watch } from './watch.ts'
 
 export const ORDERS = ['seeders', 'leechers', 'name', 'age'] as const
-const PAGE_MOST = 1000
+const MAX_PAGE_SIZE = 1000
 
 export type Listing = {
   readonly filter?: string
@@ -24,22 +24,22 @@ export type Listing = {
   readonly json?: true
 }
 
-/** An array in JSON, or a table. Rejects: CallError; what was printed before it stands. */
+/** Prints the swarms as a table or a JSON array. Rejects with `CallError`, possibly after partial output. */
 export async function listSwarms(service: Service, options: Listing): Promise<number> {
   const { filter = '', sort, reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
   const order = sort === undefined ? ByOrder.ORDER_UNSPECIFIED : ByOrder[sort]
   const { head, row } = tableOf(process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY)
-  let begun = false
+  let started = false
   let shown = 0
   let total = 0
   let pageToken = ''
   do {
-    const pageSize = Math.min(PAGE_MOST, limit - shown)
+    const pageSize = Math.min(MAX_PAGE_SIZE, limit - shown)
     const page = await service.ask((client) =>
       client.listSwarms({ filter, order, reverse, pageToken, pageSize }),
     )
-    if (!begun && !json) await print(`${head}\n`)
-    begun = true
+    if (!started && !json) await print(`${head}\n`)
+    started = true
     for (const swarm of page.swarms)
       await print(
         json ? `${shown++ === 0 ? '[' : ','}\n${JSON.stringify(swarmJson(swarm))}` : `${row(swarm)}\n`,
@@ -55,12 +55,12 @@ export async function listSwarms(service: Service, options: Listing): Promise<nu
 const countsOf = (shown: number, total: number, filter: string): string =>
   `${shown < total ? `${shown.toLocaleString('en')} of ` : ''}${counted(total, 'swarm')}${filter === '' ? '' : ` with "${harmless(filter)}"`}`
 
-/** Waits for a reader that is slower than the tracker. */
+/** Writes to standard output, respecting backpressure. */
 async function print(text: string): Promise<void> {
   if (!process.stdout.write(text)) await once(process.stdout, 'drain')
 }
 
-/** Until `signal` aborts. Rejects: CallError. */
+/** Watches the swarm list until `signal` aborts. Rejects with `CallError`. */
 export async function watchList(service: Service, options: Listing, signal: AbortSignal): Promise<number> {
   const { filter = '', sort = 'size', reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
   const seen = watch(service, { filter }, signal)

@@ -1,11 +1,11 @@
-// --http, as people write it.
+// Tests parsing of the `--http` option.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { UsageError } from '@skep/cli/command.ts'
-import { placesOf } from './places.ts'
+import { parseEndpoints } from './places.ts'
 
-test('hosts with and without ports, of all families, and proxies with TLS', () => {
+test('accepts host names, IPv4 and IPv6 addresses with or without ports, and HTTPS URLs', () => {
   const cases = {
     '127.0.0.1': ['http://127.0.0.1:8168'],
     't.example:80': ['http://t.example'],
@@ -14,10 +14,10 @@ test('hosts with and without ports, of all families, and proxies with TLS', () =
     'https://t.example': ['https://t.example'],
     'http://t.example:8178/': ['http://t.example:8178'],
   }
-  for (const [text, urls] of Object.entries(cases)) assert.deepEqual(placesOf(text, 8168), urls, text)
+  for (const [text, urls] of Object.entries(cases)) assert.deepEqual(parseEndpoints(text, 8168), urls, text)
 })
 
-test('what is no place is refused, not asked', () => {
+test('rejects malformed addresses', () => {
   for (const text of [
     '',
     'a b',
@@ -27,5 +27,5 @@ test('what is no place is refused, not asked', () => {
     'u:p@t.example',
     't,',
   ])
-    assert.throws(() => placesOf(text, 8168), UsageError, text)
+    assert.throws(() => parseEndpoints(text, 8168), UsageError, text)
 })

@@ -1,28 +1,28 @@
-// Where a tracker's typed service is asked: `--http` as people write it. Refuses: to ask.
+// Parses the `--http` option into base URLs of the tracker's gRPC/Connect API.
 
 import { UsageError } from '@skep/cli/command.ts'
 
-/** Replicas of one cluster that are tried one after the other. */
-const PLACES_MOST = 16
+/** Maximum number of replica addresses. */
+const MAX_ENDPOINTS = 16
 
 /**
- * Base URLs of `host`, `host:port`, `[v6]:port`, and whole URLs of TLS proxies, with commas between them.
- * Throws UsageError.
+ * Returns the base URLs for a comma-separated list of `host`, `host:port`, `[v6]:port` or full URLs. `port`
+ * is the default port. Throws `UsageError`.
  */
-export function placesOf(text: string, port: number): readonly string[] {
-  const places = text.split(',').map((place) => placeOf(place.trim(), port))
-  if (places.length > PLACES_MOST) throw new UsageError(`--http: at most ${PLACES_MOST} places`)
-  return [...new Set(places)]
+export function parseEndpoints(text: string, port: number): readonly string[] {
+  const endpoints = text.split(',').map((endpoint) => parseEndpoint(endpoint.trim(), port))
+  if (endpoints.length > MAX_ENDPOINTS) throw new UsageError(`--http: at most ${MAX_ENDPOINTS} places`)
+  return [...new Set(endpoints)]
 }
 
-function placeOf(text: string, port: number): string {
-  const whole = /^https?:\/\//i.test(text)
-  // An IPv6 address without brackets has more than one colon.
+function parseEndpoint(text: string, port: number): string {
+  const isUrl = /^https?:\/\//i.test(text)
+  // More than one colon indicates an IPv6 address without brackets.
   const host = /^[0-9a-f]*:[0-9a-f:.]*:[0-9a-f:.]*$/i.test(text) ? `[${text}]` : text
-  const url = URL.parse(whole ? text : `http://${host}`)
+  const url = URL.parse(isUrl ? text : `http://${host}`)
   if (url === null || text === '' || url.username !== '' || url.search !== '' || url.pathname !== '/')
     throw new UsageError(`--http ${text}: a host with its HTTP port, such as tracker.example.org:${port}`)
-  const named = whole || /:\d+$/.test(host.replace(/^\[.*\]/, ''))
-  if (!named) url.port = String(port)
+  const hasPort = isUrl || /:\d+$/.test(host.replace(/^\[.*\]/, ''))
+  if (!hasPort) url.port = String(port)
   return url.origin
 }

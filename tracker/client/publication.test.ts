@@ -1,4 +1,4 @@
-// What is published of a .torrent, and what people read of swarms.
+// Tests the Publish request built from a .torrent file, and the formatting of swarms.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -26,7 +26,7 @@ const metainfo = {
   tiers: [],
 }
 
-test('whatever a file is called, the schema takes what is made of its name', () => {
+test('any torrent name is sanitized into a valid Publish request', () => {
   const validator = createValidator()
   fc.assert(
     fc.property(fc.string({ unit: 'binary', minLength: 1, maxLength: 300 }), (name) => {
@@ -42,22 +42,22 @@ test('whatever a file is called, the schema takes what is made of its name', () 
   assert.equal(publishedName('\n\ud800 '), '?')
 })
 
-test('who publishes is told whether it stands, and what stands instead', () => {
-  const said = publishRequest(metainfo, metainfo.infoHashV1, 6881)
+test('the publish result distinguishes new, repeated and conflicting publications', () => {
+  const sent = publishRequest(metainfo, metainfo.infoHashV1, 6881)
   const text = (name: string, known: boolean) =>
     publishedText(
-      said,
-      create(PublishResponseSchema, { publication: { ...said, name }, known, externalAddress: '192.0.2.1' }),
+      sent,
+      create(PublishResponseSchema, { publication: { ...sent, name }, known, externalAddress: '192.0.2.1' }),
     ).what
   assert.match(
-    text(said.name, false),
+    text(sent.name, false),
     /^Published: a gnp\.iso\n {2}5\.0 GiB in 2 files, pieces of 256\.0 KiB$/,
   )
-  assert.match(text(said.name, true), /^Published already/)
+  assert.match(text(sent.name, true), /^Published already/)
   assert.match(text('other', true), /^Not changed: somebody else has published it as other, .*\n.*--replace/)
 })
 
-test('a table fits into the terminal, whatever swarms are called', () => {
+test('table rows fit the terminal width and contain no escape sequences from names', () => {
   const swarm = create(ListedSwarmSchema, {
     infoHash: new Uint8Array(20).fill(0xab),
     seeders: 1_234_567,

@@ -1,5 +1,4 @@
-// What a .torrent says, as the typed service takes it, and what stands afterwards, in sentences.
-// Refuses: to read files and to ask.
+// Builds a Publish request from a torrent's metainfo, and formats the response for display.
 
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -20,7 +19,9 @@ const VERSION: string = JSON.parse(
   readFileSync(new URL('../../package.json', import.meta.url), 'utf8'),
 ).version
 
-/** `port`: of the client that seeds it, at the address that the call comes from. */
+/**
+ * Returns a Publish request. `port` is the seeding client's port, at the address that the request comes from.
+ */
 export const publishRequest = (
   metainfo: Pick<Metainfo, 'name' | 'sizeBytes' | 'pieceLengthBytes' | 'filesCount' | 'private'>,
   infoHash: Uint8Array,
@@ -30,7 +31,7 @@ export const publishRequest = (
     infoHash: Uint8Array.from(infoHash),
     name: publishedName(metainfo.name),
     sizeBytes: BigInt(metainfo.sizeBytes),
-    // That client announces itself, too, and is known again by address and port.
+    // A random ID suffices: when the seeding client announces, it is matched by address and port.
     peerId: Uint8Array.from(Buffer.concat([Buffer.from(peerIdPrefix(VERSION)), randomBytes(12)])),
     port,
     pieceLengthBytes: metainfo.pieceLengthBytes,
@@ -38,45 +39,48 @@ export const publishRequest = (
     private: metainfo.private,
   }) satisfies MessageInitShape<typeof PublishRequestSchema>
 
-type Said = ReturnType<typeof publishRequest>
+type PublishInit = ReturnType<typeof publishRequest>
 
-/** Do the facts that stand say the same as the file? */
-export const agrees = (said: Said, stands: Publication): boolean =>
-  stands.name === said.name &&
-  stands.sizeBytes === said.sizeBytes &&
-  stands.pieceLengthBytes === said.pieceLengthBytes &&
-  stands.filesCount === said.filesCount &&
-  stands.private === said.private
+/** True if the registered metadata matches the request. */
+export const matchesPublication = (request: PublishInit, registered: Publication): boolean =>
+  registered.name === request.name &&
+  registered.sizeBytes === request.sizeBytes &&
+  registered.pieceLengthBytes === request.pieceLengthBytes &&
+  registered.filesCount === request.filesCount &&
+  registered.private === request.private
 
-/** `3.7 GiB in 2 files, pieces of 256.0 KiB, private`. */
-export const factsOf = (
-  facts: Pick<Publication, 'sizeBytes' | 'pieceLengthBytes' | 'filesCount' | 'private'>,
+/** Formats metadata, such as `3.7 GiB in 2 files, pieces of 256.0 KiB, private`. */
+export const formatMetadata = (
+  metadata: Pick<Publication, 'sizeBytes' | 'pieceLengthBytes' | 'filesCount' | 'private'>,
 ) =>
   [
-    facts.filesCount === 0
-      ? size(facts.sizeBytes)
-      : `${size(facts.sizeBytes)} in ${counted(facts.filesCount, 'file')}`,
-    ...(facts.pieceLengthBytes === 0 ? [] : [`pieces of ${size(BigInt(facts.pieceLengthBytes))}`]),
-    ...(facts.private ? ['private'] : []),
+    metadata.filesCount === 0
+      ? size(metadata.sizeBytes)
+      : `${size(metadata.sizeBytes)} in ${counted(metadata.filesCount, 'file')}`,
+    ...(metadata.pieceLengthBytes === 0 ? [] : [`pieces of ${size(BigInt(metadata.pieceLengthBytes))}`]),
+    ...(metadata.private ? ['private'] : []),
   ].join(', ')
 
-/** For people, what stands at the tracker now: what it is, then how its swarm is. */
+/** Formats a Publish response: the registered metadata, the swarm's counts and the seeder's address. */
 export function publishedText(
-  said: Said,
+  request: PublishInit,
   { publication, known, ...counts }: PublishResponse,
 ): { readonly what: string; readonly swarm: string; readonly seeder: string } {
-  const stands = publication!
+  const registered = publication!
   const { seeders, leechers, completed, externalAddress } = counts
-  const file = `${harmless(said.name)}, ${factsOf(said)}`
-  const what = agrees(said, stands)
-    ? [`${known ? 'Published already' : 'Published'}: ${harmless(stands.name)}`, `  ${factsOf(stands)}`]
+  const file = `${harmless(request.name)}, ${formatMetadata(request)}`
+  const what = matchesPublication(request, registered)
+    ? [
+        `${known ? 'Published already' : 'Published'}: ${harmless(registered.name)}`,
+        `  ${formatMetadata(registered)}`,
+      ]
     : [
-        `Not changed: somebody else has published it as ${harmless(stands.name)}, ${factsOf(stands)}`,
+        `Not changed: somebody else has published it as ${harmless(registered.name)}, ${formatMetadata(registered)}`,
         `  The file says ${file}; --replace changes it, with the network key of the cluster`,
       ]
   return {
     what: what.join('\n'),
-    swarm: `  info-hash ${hex(said.infoHash)}: ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, completed ${counted(completed, 'time')}`,
-    seeder: `  You seed it at ${externalAddress} port ${said.port}`,
+    swarm: `  info-hash ${hex(request.infoHash)}: ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, completed ${counted(completed, 'time')}`,
+    seeder: `  You seed it at ${externalAddress} port ${request.port}`,
   }
 }

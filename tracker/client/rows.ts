@@ -1,14 +1,13 @@
-// Swarms and peers as lines for people: aligned, cut to the terminal's width, names made harmless.
-// Refuses: to know where the lines go.
+// Formats swarms and peers as aligned text, truncated to the terminal width and with names sanitized.
 
 import { fitted, harmless } from '@skep/cli/screen.ts'
 import { showMilliseconds } from '@skep/cli/values.ts'
 import type { ListedSwarm, SwarmPeers } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { counted, size } from '@skep/wire/words.ts'
-import { factsOf } from './publication.ts'
+import { formatMetadata } from './publication.ts'
 import { hex } from './swarm.ts'
 
-/** Below so many columns an info-hash is shown by its first digits, which `skep swarms show` takes, too. */
+/** In narrower terminals an info hash is abbreviated to a prefix, which `skep swarms show` also accepts. */
 const WIDE_COLUMNS = 100
 const SHORT_HASH_DIGITS = 12
 
@@ -20,7 +19,7 @@ type Column = {
 
 const number = (title: string, text: Column['text']): Column => ({ title, width: title.length + 1, text })
 
-/** Names come last: whatever they are, what stands before them is in line. */
+/** Returns the fixed-width columns. The name follows them, so that it cannot break the alignment. */
 const columnsOf = (digits: number): readonly Column[] => [
   number('seeders', ({ seeders }) => seeders.toLocaleString('en')),
   number('leechers', ({ leechers }) => leechers.toLocaleString('en')),
@@ -33,7 +32,10 @@ const columnsOf = (digits: number): readonly Column[] => [
   { title: 'info-hash', width: digits + 2, text: ({ infoHash }) => hex(infoHash).slice(0, digits) },
 ]
 
-/** `columns`: of the terminal; Infinity: it is none, and nothing is cut. */
+/**
+ * Returns the table's header and row formatter. `columns` is the terminal width, or Infinity for no
+ * truncation.
+ */
 export function tableOf(columns: number): {
   readonly head: string
   readonly row: (swarm: ListedSwarm) => string
@@ -54,13 +56,13 @@ export function tableOf(columns: number): {
   }
 }
 
-/** One swarm with all that is known of it. */
+/** Formats all details of one swarm. */
 export function swarmText(swarm: ListedSwarm, peers: SwarmPeers | undefined): string {
   const { publication: facts, infoHash, seeders, leechers, completed } = swarm
   const published =
     facts === undefined
       ? ['Nobody has published it: it has no name here.']
-      : [harmless(facts.name), `  ${factsOf(facts)}, published ${age(facts.ageSeconds)} ago`]
+      : [harmless(facts.name), `  ${formatMetadata(facts)}, published ${age(facts.ageSeconds)} ago`]
   return [
     ...published,
     `  info-hash ${hex(infoHash)}`,
@@ -70,17 +72,17 @@ export function swarmText(swarm: ListedSwarm, peers: SwarmPeers | undefined): st
 }
 
 function peerLines({ peers, moreCount }: SwarmPeers): string[] {
-  const place = (address: string, port: number): string =>
+  const endpoint = (address: string, port: number): string =>
     address === '' ? 'a browser' : address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
   const rows = peers.map((peer) => {
     const { peerId, address, port, seeder, downloadedBytes, leftBytes } = peer
     const details = `downloaded ${size(downloadedBytes)}, ${size(leftBytes)} left, ${clientOf(peerId)}`
-    return `  ${seeder ? 'seeder ' : 'leecher'} ${place(address, port).padEnd(22)} ${peerId.length === 0 ? '' : details}`.trimEnd()
+    return `  ${seeder ? 'seeder ' : 'leecher'} ${endpoint(address, port).padEnd(22)} ${peerId.length === 0 ? '' : details}`.trimEnd()
   })
   return moreCount === 0 ? rows : [...rows, `  and ${counted(moreCount, 'more peer')}`]
 }
 
-/** What a client calls itself at the beginning of its ID, such as `-TR4000-`; the rest is chance. */
+/** Returns the client prefix of a peer ID, such as `-TR4000-` (BEP 20). The remaining bytes are random. */
 const clientOf = (peerId: Uint8Array): string =>
   String.fromCharCode(...peerId.subarray(0, 8)).replaceAll(/[^\x21-\x7e]/g, '.')
 

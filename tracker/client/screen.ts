@@ -1,17 +1,17 @@
-// Swarms drawn over and over on a terminal. Refuses: anything but a terminal.
+// Live terminal view of watched swarms.
 
 import { OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/live-screen.ts'
 import { fitted, harmless } from '@skep/cli/screen.ts'
-import type { Seen } from './watch.ts'
+import type { SwarmWatchEvent } from './watch.ts'
 import { Watched } from './watched.ts'
 
 /**
- * As long as there is something to see. `lines`: none longer than the columns; the last row says where it is
- * from, or why nothing comes.
+ * Redraws the screen until the event stream ends. `lines` must not return lines wider than `columns`. The
+ * last row shows the tracker's URL or the connection error.
  */
 export async function drawSwarms(
-  seen: AsyncIterable<Seen>,
+  events: AsyncIterable<SwarmWatchEvent>,
   source: () => string,
   lines: (watched: Watched, columns: number, rows: number) => readonly string[],
 ): Promise<number> {
@@ -22,7 +22,7 @@ export async function drawSwarms(
     fitted(harmless(lost === '' ? `${source()}; Ctrl-C ends this` : `${lost}; trying again`), columns),
   ])
   try {
-    for await (const one of seen) {
+    for await (const one of events) {
       lost = one.kind === 'lost' ? one.why : ''
       if (one.kind === 'lost' || watched.take(one.message)) screen.draw()
     }

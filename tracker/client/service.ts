@@ -1,5 +1,6 @@
-// A client of the typed service at one of several replicas: the first that answers is kept to, and what goes
-// wrong becomes a sentence with cause and mend. Refuses: to try another replica when one has refused.
+// Client for the tracker's gRPC/Connect API with failover between replicas. It sticks with the first replica
+// that responds, and tries the next only if a replica is unreachable or unavailable. Errors are converted to
+// messages with a cause and a suggested fix.
 
 import type { AgentOptions } from 'node:https'
 import { type Client, Code, ConnectError, createClient } from '@connectrpc/connect'
@@ -7,19 +8,19 @@ import { createConnectTransport } from '@connectrpc/connect-node'
 import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { bearer } from '../ctl/client.ts'
-import { tlsFault } from '../ctl/secure.ts'
+import { explainTlsError } from '../ctl/secure.ts'
 
 export type TrackerClient = Client<typeof Tracker>
 /**
- * Longest wait for an answer that is no stream, milliseconds: an election is over by then. Where others can
- * be asked, a replica whose machine is gone costs no more than that.
+ * Timeout for unary calls, long enough to outlast an election. It is shorter if there are other replicas to
+ * try.
  */
-const ANSWER_MS = 30_000
-const ANSWER_OF_SEVERAL_MS = 8000
-/** A stream says something every 15 s, if only that it is there. */
-const SILENT_MS = 40_000
+const TIMEOUT_MS = 30_000
+const FAILOVER_TIMEOUT_MS = 8000
+/** Idle timeout for streams. The server sends a keepalive message every 15 s. */
+const STREAM_IDLE_MS = 40_000
 
-/** A call could not be made, or was refused: what to say, and the exit code. */
+/** A failed or rejected call, with the message to print and the process exit code. */
 export class CallError extends Error {
   readonly exitCode: number
   readonly code: Code
@@ -30,89 +31,96 @@ export class CallError extends Error {
   }
 }
 
-export type Where = {
+export type ServiceTarget = {
   readonly urls: readonly string[]
-  /** Whom to believe by https, beside those that Node.js does. */
+  /** TLS trust options for HTTPS. */
   readonly secure?: AgentOptions | null
 }
 
 export class Service {
-  private readonly places: readonly { readonly url: string; readonly client: TrackerClient }[]
-  private readonly patienceMs: number
+  private readonly endpoints: readonly { readonly url: string; readonly client: TrackerClient }[]
+  private readonly timeoutMs: number
   private inUse = 0
 
-  /** `urls`: such as `http://127.0.0.1:8168`. `tokens`: the one in use first; none: calls go without one. */
-  constructor({ urls, secure = null }: Where, tokens: readonly string[] = []) {
+  /**
+   * `urls` are base URLs such as `http://127.0.0.1:8168`. `tokens` lists the active token first; if it is
+   * empty, calls are unauthenticated.
+   */
+  constructor({ urls, secure = null }: ServiceTarget, tokens: readonly string[] = []) {
     const interceptors = tokens.length === 0 ? [] : [bearer(tokens)]
-    this.patienceMs = urls.length > 1 ? ANSWER_OF_SEVERAL_MS : ANSWER_MS
+    this.timeoutMs = urls.length > 1 ? FAILOVER_TIMEOUT_MS : TIMEOUT_MS
     const more = secure === null ? {} : { nodeOptions: secure }
-    const common = { interceptors, httpVersion: '1.1', defaultTimeoutMs: this.patienceMs, ...more } as const
-    this.places = urls.map((baseUrl) => {
+    const common = { interceptors, httpVersion: '1.1', defaultTimeoutMs: this.timeoutMs, ...more } as const
+    this.endpoints = urls.map((baseUrl) => {
       return { url: baseUrl, client: createClient(Tracker, createConnectTransport({ baseUrl, ...common })) }
     })
   }
 
-  /** The replica that answered last. */
+  /** URL of the replica currently in use. */
   get url(): string {
-    return this.places[this.inUse]!.url
+    return this.endpoints[this.inUse]!.url
   }
 
-  /** Rejects: CallError. Where nothing answers the next replica is asked, until all have been. */
+  /** Makes a unary call, trying each replica in turn if one is unavailable. Rejects with `CallError`. */
   async ask<T>(call: (client: TrackerClient) => Promise<T>): Promise<T> {
     for (let tried = 1; ; tried++)
       try {
-        return await call(this.places[this.inUse]!.client)
+        return await call(this.endpoints[this.inUse]!.client)
       } catch (error) {
-        this.orNext(error, tried < this.places.length)
+        this.failOver(error, tried < this.endpoints.length)
       }
   }
 
   /**
-   * The same of a stream; once there was a message, its end is not mended here. Silence is an end: a machine
-   * that is gone says no goodbye. Rejects: CallError.
+   * Makes a streaming call. It fails over only before the first message. A stream that stays idle is treated
+   * as broken, because a crashed host does not close its connections. Rejects with `CallError`.
    */
   async *stream<T>(
     call: (client: TrackerClient, signal: AbortSignal) => AsyncIterable<T>,
     signal: AbortSignal,
   ): AsyncGenerator<T> {
     for (let tried = 1; ; tried++) {
-      let begun = false
+      let started = false
       const silent = new AbortController()
-      let timer = setTimeout(() => silent.abort(), this.patienceMs)
+      let timer = setTimeout(() => silent.abort(), this.timeoutMs)
       try {
         const either = AbortSignal.any([signal, silent.signal])
-        for await (const message of call(this.places[this.inUse]!.client, either)) {
+        for await (const message of call(this.endpoints[this.inUse]!.client, either)) {
           clearTimeout(timer)
-          begun = true
-          // Who takes long over it is not the tracker.
+          started = true
+          // The idle timer is stopped here, so that a slow consumer does not trigger it.
           yield message
-          timer = setTimeout(() => silent.abort(), SILENT_MS)
+          timer = setTimeout(() => silent.abort(), STREAM_IDLE_MS)
         }
         return
       } catch (error) {
-        const late = new ConnectError('it says nothing any more', Code.DeadlineExceeded)
-        this.orNext(silent.signal.aborted ? late : error, !begun && tried < this.places.length)
+        const timeout = new ConnectError('it says nothing any more', Code.DeadlineExceeded)
+        this.failOver(silent.signal.aborted ? timeout : error, !started && tried < this.endpoints.length)
       } finally {
         clearTimeout(timer)
       }
     }
   }
 
-  /** The next replica has its turn, if another one may do what this one did not. Throws CallError. */
-  private orNext(error: unknown, again: boolean): void {
+  /**
+   * Switches to the next replica if the error is specific to this one. Throws `CallError` unless the call
+   * should be retried.
+   */
+  private failOver(error: unknown, again: boolean): void {
     const { url } = this
-    const elsewhere =
-      silence(error) !== null || (error instanceof ConnectError && ELSEWHERE.includes(error.code))
-    if (elsewhere) this.inUse = (this.inUse + 1) % this.places.length
-    if (!elsewhere || !again) throw callError(error, url)
+    const shouldFailOver =
+      networkErrorCode(error) !== null ||
+      (error instanceof ConnectError && FAILOVER_CODES.includes(error.code))
+    if (shouldFailOver) this.inUse = (this.inUse + 1) % this.endpoints.length
+    if (!shouldFailOver || !again) throw callError(error, url)
   }
 }
 
-/** This replica has no leader, is stopping, or does not answer in time. */
-const ELSEWHERE: readonly Code[] = [Code.Unavailable, Code.DeadlineExceeded]
+/** Codes that mean this replica has no leader, is stopping, or timed out. */
+const FAILOVER_CODES: readonly Code[] = [Code.Unavailable, Code.DeadlineExceeded]
 
-/** Why nothing answers there; null: something does. */
-function silence(error: unknown): string | null {
+/** Returns the network error's code if the server could not be reached, or null otherwise. */
+function networkErrorCode(error: unknown): string | null {
   if (!(error instanceof ConnectError)) return null
   const text = `${String(error.cause)} ${(error.cause as NodeJS.ErrnoException)?.code} ${error.message}`
   const found =
@@ -120,17 +128,17 @@ function silence(error: unknown): string | null {
   return found === null ? null : found[0]
 }
 
-const PASSING: readonly Code[] = [
+const TRANSIENT_CODES: readonly Code[] = [
   Code.Unavailable,
   Code.DeadlineExceeded,
   Code.ResourceExhausted,
   Code.Aborted,
 ]
 
-/** What is no error of a call is a bug, and thrown as it is. */
+/** Converts a `ConnectError` to a `CallError`. Any other error is a bug and is rethrown. */
 function callError(error: unknown, url: string): CallError {
   if (!(error instanceof ConnectError)) throw error
-  const why = silence(error)
+  const why = networkErrorCode(error)
   if (why !== null)
     return new CallError(
       `nothing answers at ${url} (${why}). Is the tracker running? --http HOST:PORT says where`,
@@ -138,8 +146,8 @@ function callError(error: unknown, url: string): CallError {
       Code.Unavailable,
     )
   const { code, rawMessage } = error
-  const fault = tlsFault(error.cause)
-  if (fault !== null) return new CallError(`${url} ${fault}`, FAILURE, code)
+  const tlsProblem = explainTlsError(error.cause)
+  if (tlsProblem !== null) return new CallError(`${url} ${tlsProblem}`, FAILURE, code)
   if (rawMessage === 'HTTP 307')
     return new CallError(`${url} takes nothing without TLS: name whom to believe by --ca`, FAILURE, code)
   if (code === Code.Unimplemented || (code === Code.Unknown && /^HTTP /.test(rawMessage)))
@@ -148,5 +156,5 @@ function callError(error: unknown, url: string): CallError {
       FAILURE,
       code,
     )
-  return new CallError(`${url}: ${rawMessage}`, PASSING.includes(code) ? TEMPORARY : FAILURE, code)
+  return new CallError(`${url}: ${rawMessage}`, TRANSIENT_CODES.includes(code) ? TEMPORARY : FAILURE, code)
 }

@@ -1,4 +1,5 @@
-// skep swarms show: one swarm with its peers, once or live. Refuses: to guess between two that begin alike.
+// Implements `skep swarms show`, which prints one swarm with its peers, once or live. An ambiguous info hash
+// prefix is an error.
 
 import { Code } from '@connectrpc/connect'
 import { UsageError } from '@skep/cli/command.ts'
@@ -13,17 +14,17 @@ import { hex, peerJson, swarmJson } from './swarm.ts'
 import { watch } from './watch.ts'
 import { Watched } from './watched.ts'
 
-/** So many that begin alike are looked through. */
-const ALIKE_MOST = 100
+/** Maximum number of matches examined when resolving a prefix. */
+const MAX_PREFIX_MATCHES = 100
 
-/** Rejects: CallError. */
+/** Prints the swarm and returns the exit code. Rejects with `CallError`. */
 export async function showSwarm(
   service: Service,
   entry: string,
   { json, watch: live }: { readonly json?: true; readonly watch?: true },
   signal: AbortSignal,
 ): Promise<number> {
-  const digits = readInfoHash(entry) ?? (await wholeHash(service, entry))
+  const digits = readInfoHash(entry) ?? (await resolvePrefix(service, entry))
   const seen = watch(
     service,
     { infoHashes: [Uint8Array.from(Buffer.from(digits, 'hex'))], peers: true },
@@ -53,14 +54,16 @@ export async function showSwarm(
   return OK
 }
 
-/** The one info-hash that begins so, as tables of narrow terminals show it. */
-async function wholeHash(service: Service, begin: string): Promise<string> {
-  const filter = begin.toLowerCase()
+/** Resolves a prefix, as shown in narrow tables, to the single info hash that starts with it. */
+async function resolvePrefix(service: Service, prefix: string): Promise<string> {
+  const filter = prefix.toLowerCase()
   if (!/^[0-9a-f]{4,39}$/.test(filter))
     throw new UsageError(
-      `"${begin}" is no info-hash: 40 hexadecimal digits, or the first four and more, or a magnet link`,
+      `"${prefix}" is no info-hash: 40 hexadecimal digits, or the first four and more, or a magnet link`,
     )
-  const { swarms } = await service.ask((client) => client.listSwarms({ filter, pageSize: ALIKE_MOST }))
+  const { swarms } = await service.ask((client) =>
+    client.listSwarms({ filter, pageSize: MAX_PREFIX_MATCHES }),
+  )
   const found = swarms.map(({ infoHash }) => hex(infoHash)).filter((digits) => digits.startsWith(filter))
   if (found.length === 1) return found[0]!
   throw new CallError(

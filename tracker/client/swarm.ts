@@ -1,5 +1,4 @@
-// A swarm as programs get it from `--json`: flat, hashes in hexadecimal, amounts as numbers.
-// Refuses: words for people.
+// The `--json` representation of swarms and peers: flat objects with hexadecimal hashes and numeric sizes.
 
 import type { ListedSwarm, Publication, SwarmPeer } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 
@@ -9,7 +8,7 @@ type Listed = Pick<ListedSwarm, 'infoHash' | 'seeders' | 'leechers' | 'completed
   readonly publication?: Publication | undefined
 }
 
-/** `name` is null where nobody has published it, and there is nothing else about it then. */
+/** If the torrent has not been published, `name` is null and the other metadata fields are omitted. */
 export const swarmJson = ({
   infoHash,
   seeders,

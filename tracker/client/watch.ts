@@ -1,5 +1,5 @@
-// WatchSwarms for as long as somebody looks: a stream that ends is opened again, at the next replica if need
-// be. Refuses: to go on where the tracker has said no.
+// Runs WatchSwarms continuously. A stream that ends is reopened, on another replica if necessary, unless the
+// error is permanent.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
@@ -10,41 +10,44 @@ import type {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { CallError, type Service, type TrackerClient } from './service.ts'
 
-/** Before a stream is opened again, milliseconds: doubled from the first to the last. */
-const AGAIN_FIRST_MS = 500
-const AGAIN_LAST_MS = 5000
+/** Reconnect backoff, which doubles from the initial to the maximum delay. */
+const INITIAL_BACKOFF_MS = 500
+const MAX_BACKOFF_MS = 5000
 
-export type Seen =
+export type SwarmWatchEvent =
   | { readonly kind: 'message'; readonly message: WatchSwarmsResponse }
-  /** The stream broke off, or none could be opened; it is tried again. */
+  /** The stream broke or could not be opened, and will be retried. */
   | { readonly kind: 'lost'; readonly why: string }
 
-/** Ends when `signal` aborts. Rejects: CallError, if the tracker refuses or never answered. */
+/**
+ * Yields events until `signal` aborts. Rejects with `CallError` if the error is permanent or the tracker
+ * never responded.
+ */
 export async function* watch(
   service: Service,
   request: MessageInitShape<typeof WatchSwarmsRequestSchema>,
   signal: AbortSignal,
-): AsyncGenerator<Seen> {
-  let answered = false
-  for (let wait = AGAIN_FIRST_MS; !signal.aborted; wait = Math.min(wait * 2, AGAIN_LAST_MS)) {
+): AsyncGenerator<SwarmWatchEvent> {
+  let responded = false
+  for (let wait = INITIAL_BACKOFF_MS; !signal.aborted; wait = Math.min(wait * 2, MAX_BACKOFF_MS)) {
     try {
       const open = (client: TrackerClient, ends: AbortSignal) =>
         client.watchSwarms(request, { signal: ends, timeoutMs: 0 })
       for await (const message of service.stream(open, signal)) {
-        answered = true
-        wait = AGAIN_FIRST_MS
+        responded = true
+        wait = INITIAL_BACKOFF_MS
         yield { kind: 'message', message }
       }
     } catch (error) {
       if (signal.aborted) return
-      if (!(error instanceof CallError) || !answered || !mayPass(error)) throw error
+      if (!(error instanceof CallError) || !responded || !isTransient(error)) throw error
       yield { kind: 'lost', why: error.message }
     }
-    // An end without an error is no loss: streams are bounded, and a replica that stops ends them.
+    // A clean end is normal: streams have a limited lifetime, and a stopping replica closes them.
     await sleep(wait, undefined, { signal }).catch(() => {})
   }
 }
 
-/** It took this request before: only that somebody may no longer ask does not pass. */
-const LASTING: readonly Code[] = [Code.Unauthenticated, Code.PermissionDenied, Code.Unimplemented]
-const mayPass = ({ code }: CallError): boolean => !LASTING.includes(code)
+/** Permanent errors. The request succeeded before, so all other errors are considered transient. */
+const PERMANENT_CODES: readonly Code[] = [Code.Unauthenticated, Code.PermissionDenied, Code.Unimplemented]
+const isTransient = ({ code }: CallError): boolean => !PERMANENT_CODES.includes(code)

@@ -1,4 +1,4 @@
-// What messages of WatchSwarms add up to, and what a program is told of each.
+// Tests the state accumulated from WatchSwarms messages, and their JSON output.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -12,10 +12,10 @@ const swarm = (n: number, seeders: number, name?: string, ageSeconds = 0n) => ({
   ...{ infoHash: hash(n), seeders },
   ...(name === undefined ? {} : { publication: { name, ageSeconds } }),
 })
-const message = (said: MessageInitShape<typeof WatchSwarmsResponseSchema>) =>
-  create(WatchSwarmsResponseSchema, said)
+const message = (init: MessageInitShape<typeof WatchSwarmsResponseSchema>) =>
+  create(WatchSwarmsResponseSchema, init)
 
-test('the state is what the messages say together, and is whole only where none is to follow', () => {
+test('messages accumulate into the state, which is complete only when `more` is false', () => {
   const watched = new Watched()
   const seen = () => watched.top('seeders', false, 10).map(({ infoHash, seeders }) => [infoHash[0], seeders])
   assert.equal(watched.take(message({ anew: true, more: true, swarms: [swarm(1, 1)] })), false)
@@ -30,7 +30,7 @@ test('the state is what the messages say together, and is whole only where none 
   assert.deepEqual(seen(), [[3, 0]])
 })
 
-test('orders are those of the tracker: what has no name or age comes last', () => {
+test('sorting matches the tracker, with unpublished swarms last by name and age', () => {
   const watched = new Watched()
   watched.take(message({ swarms: [swarm(1, 1), swarm(2, 2, 'b', 5n), swarm(3, 3, 'A', 9n)] }))
   const by = (order: 'name' | 'age' | 'size', reverse = false) =>
@@ -47,13 +47,13 @@ test('orders are those of the tracker: what has no name or age comes last', () =
   assert.deepEqual(watched.top('name', false, -3), [])
 })
 
-test('a program reads each change as an object of its own', () => {
+test('each change becomes a separate JSON object', () => {
   const peer = { peerId: hash(7), address: '', port: 0, leftBytes: 3n }
-  const said = message({
+  const init = message({
     ...{ anew: true, swarms: [swarm(1, 1, 'a\nb')], gone: [hash(2)] },
     peers: [{ infoHash: hash(1), peers: [peer], moreCount: 4 }],
   })
-  const [anew, gone, one, peers] = changesOf(said) as Record<string, unknown>[]
+  const [anew, gone, one, peers] = changesOf(init) as Record<string, unknown>[]
   assert.deepEqual([anew, gone], [{ change: 'anew' }, { change: 'gone', infoHash: '02'.repeat(20) }])
   assert.deepEqual([one!.change, one!.name, one!.seeders], ['swarm', 'a\nb', 1])
   assert.deepEqual([peers!.moreCount, (peers!.peers as { address: null }[])[0]!.address], [4, null])

@@ -1,5 +1,4 @@
-// The swarms as a watcher knows them: what messages of WatchSwarms add up to.
-// Refuses: sockets, and to show anything.
+// Client-side view of the swarms, accumulated from WatchSwarms messages.
 
 import type {
   ListedSwarm,
@@ -14,10 +13,10 @@ export class Watched {
   readonly swarms = new Map<string, ListedSwarm>()
   readonly peers = new Map<string, SwarmPeers>()
 
-  /** True: the state is whole, no further message belongs to this one. */
+  /** Applies a message. Returns true if the state is now complete, and false if a continuation follows. */
   take({ anew, more, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): boolean {
     if (anew) this.clear()
-    // First: one that went may be there again.
+    // Apply removals first, because the same message may add a removed swarm again.
     for (const infoHash of gone) {
       this.swarms.delete(hex(infoHash))
       this.peers.delete(hex(infoHash))
@@ -27,11 +26,11 @@ export class Watched {
     return !more
   }
 
-  /** The first `most` in that order, as the tracker's lists have it. */
-  top(order: Order, reverse: boolean, most: number): ListedSwarm[] {
+  /** Returns the first `limit` swarms, sorted as in the tracker's listings. */
+  top(order: Order, reverse: boolean, limit: number): ListedSwarm[] {
     const sign = reverse ? -1 : 1
     const sorted = [...this.swarms.values()].sort((a, b) => sign * ORDERS[order](a, b))
-    return sorted.slice(0, Math.max(0, most))
+    return sorted.slice(0, Math.max(0, limit))
   }
 
   private clear(): void {
@@ -48,6 +47,6 @@ const ORDERS: { readonly [order in Order]: (a: ListedSwarm, b: ListedSwarm) => n
   age: (a, b) => ageOf(a) - ageOf(b),
 }
 
-// What nobody has published comes last.
+// Unpublished swarms sort last.
 const nameOf = ({ publication }: ListedSwarm): string => publication?.name.toLowerCase() ?? '\u{10ffff}'
 const ageOf = ({ publication }: ListedSwarm): number => Number(publication?.ageSeconds ?? 2n ** 53n)

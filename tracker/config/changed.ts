@@ -1,7 +1,6 @@
-// Options of a replica that can be changed while it is stopped, by its page or the control API: they lie in
-// its data folder as a file of the same form as --config, and are stronger than its command line. Refuses:
-// whatever the command line would refuse, and options without which nobody could reach the replica to take it
-// back.
+// Option overrides that can be set through the web UI or the control API while the replica is stopped. They
+// are stored in the data directory in the `--config` file format and take precedence over the command line.
+// They are validated like flags. Options that could make the control API unreachable cannot be overridden.
 
 import { closeSync, existsSync, fsyncSync, openSync, renameSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,28 +14,29 @@ import { type Configured, type Sources, TABLE } from './table.ts'
 const FILE = 'changed.json'
 const CHANGEABLE = ['id', 'hosts', 'udpPort', 'httpPort'] as const satisfies readonly ConfigKey[]
 
-/** An option as the command line has it. */
+/** An option and its value in command-line form. */
 export type ShownOption = {
-  /** Of the flag, without its hyphens. */
+  /** Flag name without the leading hyphens. */
   readonly name: string
-  /** '': nothing was said. */
+  /** Empty if the option is unset. */
   readonly value: string
   readonly origin: string
   readonly limits: string
 }
 
-/** `value` undefined: as it was before. */
+/** An override. An undefined `value` removes it. */
 export type Change = { readonly name: string; readonly value?: string | undefined }
 
 /**
- * Null: nothing was changed, or there is no such folder, which is told where it is opened. Throws UsageError.
+ * Reads the overrides file. Returns null if it does not exist; a missing data directory is reported when that
+ * is opened. Throws `UsageError`.
  */
-export function changedOf({ dataDir }: Pick<TrackerConfig, 'dataDir'>): NamedText | null {
+export function readOverrides({ dataDir }: Pick<TrackerConfig, 'dataDir'>): NamedText | null {
   const path = join(dataDir, FILE)
   return existsSync(path) ? { path, text: readConfigFile(path) } : null
 }
 
-/** The configuration of a replica from its start on: what holds at the next one. */
+/** Holds a replica's effective configuration, which applies at its next start. */
 export class Setup {
   private readonly configured: Configured
   config: TrackerConfig
@@ -60,16 +60,19 @@ export class Setup {
     })
   }
 
-  /** Where any free port was asked for, the one that it had stays its own. */
+  /** Records the ports that were allocated for port 0, so that a restart keeps them. */
   settle({ udp, http }: { readonly udp: number; readonly http: number }): void {
     const { udpPort, httpPort } = this.config
     this.config = { ...this.config, udpPort: udpPort || udp, httpPort: httpPort || http }
   }
 
-  /** All or none. Returns why not; '': they are kept, and in force from the next start on. */
+  /**
+   * Validates and saves all changes or none. Returns an error message, or '' on success. The changes apply at
+   * the next start.
+   */
   change(changes: readonly Change[]): string {
     const { dataDir } = this.config
-    const values = new Map(Object.entries(JSON.parse(changedOf({ dataDir })?.text ?? '{}') as object))
+    const values = new Map(Object.entries(JSON.parse(readOverrides({ dataDir })?.text ?? '{}') as object))
     for (const { name, value } of changes) {
       if (!CHANGEABLE.some((key) => OPTIONS[key].flag === name))
         return `--${name} cannot be changed here, only ${CHANGEABLE.map((key) => `--${OPTIONS[key].flag}`).join(', ')}`
@@ -79,15 +82,15 @@ export class Setup {
     const text = `${JSON.stringify(Object.fromEntries(values), null, 2)}\n`
     const layered = this.configured.below({ path: FILE, text })
     if (!layered.ok) return layered.faults.join('\n').replaceAll(`${FILE}: `, '--')
-    keep(join(dataDir, FILE), text)
+    writeAtomically(join(dataDir, FILE), text)
     this.config = layered.config
     this.sources = layered.sources
     return ''
   }
 }
 
-/** On disk as a whole, or not at all. */
-function keep(path: string, text: string): void {
+/** Writes a file atomically and durably. */
+function writeAtomically(path: string, text: string): void {
   const part = `${path}.part`
   const file = openSync(part, 'w', 0o600)
   try {

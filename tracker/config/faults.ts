@@ -1,16 +1,15 @@
-// In what options can contradict each other, though each is within its limits.
-// Refuses: mending it silently.
+// Validates combinations of options that are individually valid but contradict each other.
 
 import { OPTIONS } from './options.ts'
 import type { TrackerConfig } from './shape.ts'
 
-/** The first thing in which options contradict each other, as a sentence; null if nothing does. */
-export function configFault(config: TrackerConfig): string | null {
-  const faults = [tableFault, portFault, engineFault, tlsFault, replicasFault, certificatesFault]
-  return faults.reduce<string | null>((found, next) => found ?? next(config), null)
+/** Returns a message for the first conflict between options, or null if there is none. */
+export function configError(config: TrackerConfig): string | null {
+  const checks = [tableError, portError, engineError, tlsError, replicasError, certificatesError]
+  return checks.reduce<string | null>((found, next) => found ?? next(config), null)
 }
 
-function tableFault(config: TrackerConfig): string | null {
+function tableError(config: TrackerConfig): string | null {
   if (config.intervalMaxSeconds < config.intervalSeconds)
     return `--interval-max (${config.intervalMaxSeconds}s) is below --interval (${config.intervalSeconds}s)`
   if (config.numwantDefault > config.numwantMax)
@@ -21,11 +20,11 @@ function tableFault(config: TrackerConfig): string | null {
   return null
 }
 
-function portFault(config: TrackerConfig): string | null {
+function portError(config: TrackerConfig): string | null {
   const taken = new Map<number, string>()
   for (const key of ['httpPort', 'controlPort', 'replicaPort', 'replicaTlsPort', 'healthPort'] as const) {
     if (key === 'replicaTlsPort' && config.replicaTlsCert === null) continue
-    // Left alone, it gives way to whatever was put on its number.
+    // The default health port yields to another listener that is configured on the same port.
     if (key === 'healthPort' && config.healthPort === OPTIONS.healthPort.default) continue
     const { flag } = OPTIONS[key]
     const other = taken.get(config[key])
@@ -39,18 +38,21 @@ function portFault(config: TrackerConfig): string | null {
   return null
 }
 
-/** IPv6 carries packets of 1,280 bytes everywhere; of them its header and UDP's take 48. */
-const UNBROKEN_BYTES = 1232
+/**
+ * Largest UDP payload that is never fragmented: the minimum IPv6 MTU of 1,280 bytes, less 48 bytes of
+ * headers.
+ */
+const MAX_UNFRAGMENTED_BYTES = 1232
 
-function engineFault({ udpEngine, udpInterface, udpPort, udpAnswerBytes }: TrackerConfig): string | null {
+function engineError({ udpEngine, udpInterface, udpPort, udpAnswerBytes }: TrackerConfig): string | null {
   if (udpEngine !== 'xdp') return udpInterface === null ? null : '--udp-interface is for --udp-engine xdp'
   if (udpInterface === null) return '--udp-engine xdp needs --udp-interface NAME, such as eth0'
-  if (udpAnswerBytes > UNBROKEN_BYTES)
-    return `--udp-engine xdp sends whole datagrams only: --udp-answer-bytes is at most ${UNBROKEN_BYTES} with it`
+  if (udpAnswerBytes > MAX_UNFRAGMENTED_BYTES)
+    return `--udp-engine xdp sends whole datagrams only: --udp-answer-bytes is at most ${MAX_UNFRAGMENTED_BYTES} with it`
   return udpPort === 0 ? '--udp-engine xdp needs a --udp-port that is not 0' : null
 }
 
-function tlsFault({ tls, tlsCert, tlsKey, hsts }: TrackerConfig): string | null {
+function tlsError({ tls, tlsCert, tlsKey, hsts }: TrackerConfig): string | null {
   if ((tlsCert === null) !== (tlsKey === null))
     return `--tls-cert and --tls-key belong together: --tls-${tlsCert === null ? 'cert' : 'key'} is missing`
   if (tlsCert !== null) return null
@@ -58,7 +60,7 @@ function tlsFault({ tls, tlsCert, tlsKey, hsts }: TrackerConfig): string | null 
   return hsts ? '--hsts needs --tls-cert FILE and --tls-key FILE' : null
 }
 
-/** Where the other replicas reach this one; null: it is alone, or nobody has said. */
+/** Returns the address at which other replicas reach this one, or null if it cannot be determined. */
 export function replicaAddressOf(config: TrackerConfig): string | null {
   const { name, replicaAddress, initialMembers, replicaHost, replicaPort } = config
   if (replicaAddress !== null) return replicaAddress
@@ -68,11 +70,11 @@ export function replicaAddressOf(config: TrackerConfig): string | null {
   return `${replicaHost.includes(':') ? `[${replicaHost}]` : replicaHost}:${replicaPort}`
 }
 
-/** Is this replica to have others beside it? */
+/** True if the replica is configured to be part of a multi-replica cluster. */
 export const hasPeers = ({ initialMembers, join, peersFile }: TrackerConfig): boolean =>
   initialMembers.length > 0 || join.length > 0 || peersFile !== null
 
-function replicasFault(config: TrackerConfig): string | null {
+function replicasError(config: TrackerConfig): string | null {
   const { name, initialMembers, join, networkKeyFile } = config
   if (!hasPeers(config)) return null
   const joining = join.length > 0 ? '--join' : '--peers-file'
@@ -95,7 +97,7 @@ function replicasFault(config: TrackerConfig): string | null {
   return null
 }
 
-function certificatesFault(config: TrackerConfig): string | null {
+function certificatesError(config: TrackerConfig): string | null {
   const keys = ['replicaTlsCert', 'replicaTlsKey', 'replicaTlsCa'] as const
   const given = keys.filter((key) => config[key] !== null)
   const missing = keys.find((key) => config[key] === null)

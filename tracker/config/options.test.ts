@@ -1,4 +1,5 @@
-// Options: every way to give one, every limit, and that all that is made from the table agrees with it.
+// Tests option sources, limits and conflicts, and that the generated completions and docs match the option
+// table.
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -39,19 +40,19 @@ function config(some: Partial<Given>): TrackerConfig {
   return layered.config
 }
 
-function faults(some: Partial<Given>): readonly string[] {
+function errorsOf(some: Partial<Given>): readonly string[] {
   const layered = layer(TABLE, given(some))
   return layered.ok ? [] : layered.faults
 }
 
-/** As skep tracker reads a command line. */
+/** Parses a command line as `skep tracker` does. */
 function flags(...args: string[]): TrackerConfig {
   const command = addConfigFlags(newCommand('skep tracker', ''))
   command.parse(args, { from: 'user' })
   return configOf(command, {}).config
 }
 
-test('a flag is stronger than a variable, that than the file, that than the default', () => {
+test('precedence is flag, then environment variable, then file, then default', () => {
   const all = {
     flags: new Map<ConfigKey, unknown>([['udpPort', '4']]),
     environment: { SKEP_UDP_PORT: '3', SKEP_HTTP_PORT: '30' },
@@ -67,7 +68,7 @@ test('a flag is stronger than a variable, that than the file, that than the defa
   assert.deepEqual(sources, ['flag', 'environment', 'file', 'default'])
 })
 
-test('files may be YAML or JSON, with text, numbers, lists and switches', () => {
+test('config files may be YAML or JSON, with strings, numbers, lists and booleans', () => {
   const { memoryBytes, hosts, fullScrape, allowPrivate, parkForMs, denyList } = config({
     file: file(
       'memory: 1GiB\nhost: ["::1", 127.0.0.1]\nfull-scrape: on\nallow-private: on\npark-for: 2s\ndeny-list:\n',
@@ -86,8 +87,8 @@ test('files may be YAML or JSON, with text, numbers, lists and switches', () => 
   )
 })
 
-test('unknown names are refused with the nearest one, all at once', () => {
-  const found = faults({
+test('all unknown names are reported together, each with the closest match', () => {
+  const found = errorsOf({
     environment: { SKEP_UPD_PORT: '1', SKEP_MEMROY: '1GiB' },
     file: file('udpPort: 1\nqqqqqqqq: 2\n'),
   })
@@ -101,7 +102,7 @@ test('unknown names are refused with the nearest one, all at once', () => {
   assert.equal(nearest('numwant-maximum', ['numwant-max', 'interval-max']), 'numwant-max')
 })
 
-test("Kubernetes' variables for Services are left alone, ours are not", () => {
+test('Kubernetes Service variables are ignored, while real SKEP_* options apply', () => {
   const environment = {
     SKEP_SERVICE_HOST: '10.0.0.1',
     SKEP_UDP_SERVICE_PORT: '6969',
@@ -116,16 +117,16 @@ test("Kubernetes' variables for Services are left alone, ours are not", () => {
   assert.deepEqual([udpPort, httpPort], [6969, 7000])
 })
 
-test('files that are no configuration are refused with their place', () => {
-  assert.match(faults({ file: file('udp-port: [1\n') })[0]!, /^skep\.yaml: .*line 2/s)
-  assert.match(faults({ file: file('- 1\n') })[0]!, /keys and values/)
-  assert.match(faults({ file: file('udp-port: 1\nudp-port: 2\n') })[0]!, /unique/)
-  assert.match(faults({ file: file(`# ${'x'.repeat(1024 * 1024)}`) })[0]!, /more than/)
-  assert.deepEqual(faults({ file: file('') }), [])
-  assert.deepEqual(faults({ file: file('# nothing\n') }), [])
+test('malformed config files are rejected with the location of the error', () => {
+  assert.match(errorsOf({ file: file('udp-port: [1\n') })[0]!, /^skep\.yaml: .*line 2/s)
+  assert.match(errorsOf({ file: file('- 1\n') })[0]!, /keys and values/)
+  assert.match(errorsOf({ file: file('udp-port: 1\nudp-port: 2\n') })[0]!, /unique/)
+  assert.match(errorsOf({ file: file(`# ${'x'.repeat(1024 * 1024)}`) })[0]!, /more than/)
+  assert.deepEqual(errorsOf({ file: file('') }), [])
+  assert.deepEqual(errorsOf({ file: file('# nothing\n') }), [])
 })
 
-test('what is out of its limits is refused, what is just within is taken', () => {
+test('values at the limits are accepted and values beyond them are rejected', () => {
   const cases: readonly (readonly [string, readonly string[], readonly string[]])[] = [
     ['name', ['a', 'r-0', 'x'.repeat(63)], ['', '-a', 'a_b', 'x'.repeat(64), 'a.b']],
     ['host', ['::', '1.2.3.4,::1'], ['', 'localhost', '1.2.3', ',', '1.2.3.4:80']],
@@ -157,36 +158,39 @@ test('what is out of its limits is refused, what is just within is taken', () =>
   ]
   for (const [flag, right, wrong] of cases) {
     const variable = variableOf(TABLE, flag)
-    // An interval above --interval-max contradicts another option, not its own limits.
+    // Raise --interval-max so that large intervals do not conflict with it.
     const wide = flag === 'interval' ? { SKEP_INTERVAL_MAX: '1d' } : {}
     for (const text of right)
-      assert.deepEqual(faults({ environment: { ...wide, [variable]: text } }), [], `${flag} ${text}`)
+      assert.deepEqual(errorsOf({ environment: { ...wide, [variable]: text } }), [], `${flag} ${text}`)
     for (const text of wrong) {
-      const [fault = ''] = faults({ environment: { [variable]: text } })
+      const [message = ''] = errorsOf({ environment: { [variable]: text } })
       assert.ok(
-        fault.startsWith(`${variable} is `) && fault.includes('it must be'),
-        `${flag} ${text}: ${fault}`,
+        message.startsWith(`${variable} is `) && message.includes('it must be'),
+        `${flag} ${text}: ${message}`,
       )
     }
   }
 })
 
-test('options that contradict each other are refused', () => {
-  assert.match(faults({ environment: { SKEP_INTERVAL: '2h' } })[0]!, /--interval-max \(3600s\) is below/)
-  assert.match(faults({ environment: { SKEP_NUMWANT_DEFAULT: '300' } })[0]!, /--numwant-default/)
+test('conflicting options are rejected', () => {
+  assert.match(errorsOf({ environment: { SKEP_INTERVAL: '2h' } })[0]!, /--interval-max \(3600s\) is below/)
+  assert.match(errorsOf({ environment: { SKEP_NUMWANT_DEFAULT: '300' } })[0]!, /--numwant-default/)
   assert.match(
-    faults({ environment: { SKEP_HTTP_PORT: '8169' } })[0]!,
+    errorsOf({ environment: { SKEP_HTTP_PORT: '8169' } })[0]!,
     /--http-port and --control-port are both 8169/,
   )
-  assert.deepEqual(faults({ environment: { SKEP_HTTP_PORT: '0', SKEP_CONTROL_PORT: '0' } }), [])
-  assert.match(faults({ environment: { SKEP_HEALTH_PORT: '8168' } })[0]!, /--http-port and --health-port/)
-  assert.match(faults({ environment: { SKEP_SAVE_EVERY: '1h' } })[0]!, /--save-every needs --save-to FOLDER/)
-  assert.deepEqual(faults({ environment: { SKEP_SAVE_EVERY: '1h', SKEP_SAVE_TO: '/backups' } }), [])
-  // Who had a port there before probes got theirs starts as before.
-  assert.deepEqual(faults({ environment: { SKEP_HTTP_PORT: '8167' } }), [])
+  assert.deepEqual(errorsOf({ environment: { SKEP_HTTP_PORT: '0', SKEP_CONTROL_PORT: '0' } }), [])
+  assert.match(errorsOf({ environment: { SKEP_HEALTH_PORT: '8168' } })[0]!, /--http-port and --health-port/)
+  assert.match(
+    errorsOf({ environment: { SKEP_SAVE_EVERY: '1h' } })[0]!,
+    /--save-every needs --save-to FOLDER/,
+  )
+  assert.deepEqual(errorsOf({ environment: { SKEP_SAVE_EVERY: '1h', SKEP_SAVE_TO: '/backups' } }), [])
+  // The default health port must not break a configuration that already used 8167.
+  assert.deepEqual(errorsOf({ environment: { SKEP_HTTP_PORT: '8167' } }), [])
 })
 
-test('flags: lists repeat or take commas, switches stand alone or are turned off', () => {
+test('list flags can be repeated or comma-separated, and boolean flags can be bare or negated', () => {
   assert.deepEqual(flags('--host', '1.2.3.4', '--host', '::1').hosts, ['1.2.3.4', '::1'])
   assert.deepEqual(flags('--host=1.2.3.4,::1').hosts, ['1.2.3.4', '::1'])
   assert.equal(flags('--full-scrape').fullScrape, true)
@@ -198,7 +202,7 @@ test('flags: lists repeat or take commas, switches stand alone or are turned off
   assert.throws(() => flags('--config', '/does/not/exist'), /the file is not there/)
 })
 
-test('what --print-config prints is a file that means the same', () => {
+test('the output of --print-config parses back to the same configuration', () => {
   const some = {
     flags: new Map<ConfigKey, unknown>([
       ['trustedProxies', '10.0.0.0/8,fd00::/8'],
@@ -221,7 +225,7 @@ test('what --print-config prints is a file that means the same', () => {
   assert.match(text, /This value: --park-for\./)
 })
 
-test('every default is within its own limits and comes back from how it is shown', () => {
+test('every default is valid and round-trips through its display form', () => {
   for (const key of CONFIG_KEYS) {
     const option = OPTIONS[key] as Option<unknown>
     assert.deepEqual(v.parse(option.type.schema, option.type.show(option.default)), option.default, key)
@@ -229,7 +233,7 @@ test('every default is within its own limits and comes back from how it is shown
   }
 })
 
-test('sizes and durations come back from how they are shown; odd text is refused, never thrown at', () => {
+test('sizes and durations round-trip, and their parsers never throw', () => {
   fc.assert(
     fc.property(fc.integer({ min: 0, max: 2 ** 49 }), (n) => assert.equal(parseBytes(showBytes(n)), n)),
   )
@@ -246,16 +250,16 @@ test('sizes and durations come back from how they are shown; odd text is refused
   )
 })
 
-test('any file is taken or refused with a sentence', () => {
+test('any file content is either accepted or rejected with a message', () => {
   fc.assert(
     fc.property(fc.oneof(fc.string(), fc.json()), (text) => {
       const layered = layer(TABLE, given({ file: file(text) }))
-      assert.ok(layered.ok || layered.faults.every((fault) => fault.length > 0))
+      assert.ok(layered.ok || layered.faults.every((message) => message.length > 0))
     }),
   )
 })
 
-test('completions name every option, and the shells take them', () => {
+test('shell completions list every option and are valid in each shell', () => {
   for (const [shell, mark] of [
     ['bash', '--'],
     ['zsh', '--'],
@@ -289,11 +293,11 @@ test('docs/reference/configuration.md is what the table says (npm run docs)', ()
   )
 })
 
-test('replicas: what several of them need is asked for, and nothing of it by one that is alone', () => {
+test('multi-replica options are validated, and a single replica needs none of them', () => {
   const three = '--initial-members=r0=10.0.0.1:5560,r1=[fd00::1]:5560,r2=r2.example:5560'
-  const told = flags(three, '--name', 'r1', '--network-key-file', 'k', '--keepalive', '100ms')
-  assert.deepEqual(told.initialMembers[1], { name: 'r1', address: '[fd00::1]:5560' })
-  assert.deepEqual([told.parkForMs, replicaAddressOf(told)], [1700, '[fd00::1]:5560'])
+  const parsed = flags(three, '--name', 'r1', '--network-key-file', 'k', '--keepalive', '100ms')
+  assert.deepEqual(parsed.initialMembers[1], { name: 'r1', address: '[fd00::1]:5560' })
+  assert.deepEqual([parsed.parkForMs, replicaAddressOf(parsed)], [1700, '[fd00::1]:5560'])
   assert.equal(flags('--park-for', '5s', '--keepalive', '100ms').parkForMs, 5000)
   const certified = ['--replica-tls-cert', 'c', '--replica-tls-key', 'k', '--replica-tls-ca', 'a']
   const cases: [string[], RegExp][] = [
@@ -309,10 +313,10 @@ test('replicas: what several of them need is asked for, and nothing of it by one
     [[...certified, '--tls-cert', 'c', '--tls-key', 'k'], /--replica-tls-cert and --tls-cert are both c/],
     [[...certified, '--replica-tls-port', '5560'], /--replica-port and --replica-tls-port are both 5560/],
   ]
-  for (const [args, sentence] of cases)
+  for (const [args, expected] of cases)
     assert.throws(
       () => flags(...args),
-      (error) => error instanceof UsageError && sentence.test(error.message),
+      (error) => error instanceof UsageError && expected.test(error.message),
       args.join(' '),
     )
   const joins = flags('--join', 'h:5560', '--replica-host', '10.0.0.9', '--network-key-file', 'k')
@@ -320,7 +324,7 @@ test('replicas: what several of them need is asked for, and nothing of it by one
   assert.equal(hasPeers(flags()), false)
 })
 
-test('AF_XDP: an interface belongs to it, and what it could not send is refused', () => {
+test('the AF_XDP engine requires an interface, a fixed port and unfragmented responses', () => {
   const xdp = ['--udp-engine', 'xdp', '--udp-interface', 'eth0']
   assert.equal(flags(...xdp).udpInterface, 'eth0')
   const cases: [string[], RegExp][] = [
@@ -329,10 +333,10 @@ test('AF_XDP: an interface belongs to it, and what it could not send is refused'
     [[...xdp, '--udp-port', '0'], /needs a --udp-port that is not 0/],
     [[...xdp, '--udp-answer-bytes', '1400'], /--udp-answer-bytes is at most 1232/],
   ]
-  for (const [args, sentence] of cases)
+  for (const [args, expected] of cases)
     assert.throws(
       () => flags(...args),
-      (error) => error instanceof UsageError && sentence.test(error.message),
+      (error) => error instanceof UsageError && expected.test(error.message),
       args.join(' '),
     )
 })

@@ -25,7 +25,7 @@ import {
 import { REPLICA_OPTIONS } from './replica-options.ts'
 import type { ConfigKey, Options } from './shape.ts'
 
-/** Headings of the help and the manual, in this order. */
+/** Section headings of the help and the manual, in display order. */
 export const GROUPS = {
   addresses: 'Names and addresses',
   replicas: 'Several replicas (one replica that is alone needs none of these)',
@@ -42,7 +42,7 @@ const KIB = 1024
 const MIB = 1024 * KIB
 const GIB = 1024 * MIB
 
-/** Workers when nobody says: one core is left for the replica and the main thread. */
+/** Returns the default number of UDP workers. One core is reserved for the replica and main threads. */
 const defaultWorkers = (): number => Math.max(1, Math.min(8, availableParallelism() - 1))
 
 export const OPTIONS: Options<ConfigKey> = {

@@ -1,5 +1,4 @@
-// Options of replicas that are several, and of what they keep on disk; options.ts lays the whole table.
-// Refuses: options that nothing reads.
+// The replication and storage options. options.ts merges them into the full table.
 
 import {
   bytes,

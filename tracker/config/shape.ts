@@ -1,9 +1,9 @@
-// What one replica is told, as types: options.ts has the table that makes it. Refuses: anything that runs.
+// Types of a replica's configuration. The options and their descriptions are in options.ts.
 
 import type { Option } from '@skep/cli/options.ts'
 import type { MemberPlace } from '@skep/cli/values.ts'
 
-/** What one replica was told, after all sources were laid over each other. */
+/** A replica's effective configuration, after merging all sources. */
 export type TrackerConfig = {
   readonly name: string
   readonly id: number | null

@@ -1,15 +1,15 @@
-// The tracker's table of options, as the command line's machinery takes it.
-// Refuses: options (options.ts), and what they may not say together (faults.ts).
+// Connects the tracker's options (options.ts) and their cross-validation (faults.ts) to the generic
+// command-line parser.
 
 import type { Command } from '@skep/cli/command.ts'
 import * as flags from '@skep/cli/flags.ts'
 import type * as layers from '@skep/cli/layers.ts'
 import { keysOf, type OptionTable } from '@skep/cli/options.ts'
-import { configFault } from './faults.ts'
+import { configError } from './faults.ts'
 import { GROUPS, OPTIONS } from './options.ts'
 import type { ConfigKey, TrackerConfig } from './shape.ts'
 
-/** Nobody is answered during an election: requests wait through it, milliseconds. */
+/** Allowance for an election in the default `--park-for`, so that pending requests survive a failover. */
 const ELECTION_MS = 1500
 
 export const TABLE: OptionTable<TrackerConfig> = {
@@ -21,7 +21,7 @@ export const TABLE: OptionTable<TrackerConfig> = {
   programs: 'skep tracker and skep start',
   derive: (config, isDefault) =>
     isDefault('parkForMs') ? { ...config, parkForMs: parkForOf(config) } : config,
-  fault: configFault,
+  fault: configError,
 }
 
 const parkForOf = ({ keepaliveMs, missed }: TrackerConfig): number =>
@@ -32,16 +32,16 @@ export const CONFIG_KEYS: readonly ConfigKey[] = keysOf(TABLE)
 export type Configured = flags.Configured<TrackerConfig>
 export type Sources = layers.Sources<TrackerConfig>
 
-/** Adds the flags of `keys`, and `--config` and `--print-config` where all are there. */
+/** Adds the flags for `keys`. If all keys are included, also adds `--config` and `--print-config`. */
 export const addConfigFlags = (command: Command, keys: readonly ConfigKey[] = CONFIG_KEYS): Command =>
   flags.addFlags(command, TABLE, keys)
 
 /**
- * The configuration of a parsed command. Throws `UsageError` with every fault that was found. `changedOf`:
- * what was changed since, of a replica that starts.
+ * Returns the configuration of a parsed command. Throws a `UsageError` that lists every problem. The optional
+ * third argument reads the overrides saved in the data directory.
  */
 export const configOf = (
   command: Command,
   environment: NodeJS.ProcessEnv,
-  changedOf?: (config: TrackerConfig) => layers.NamedText | null,
-): Configured => flags.configOf(command, TABLE, environment, changedOf)
+  overridesOf?: (config: TrackerConfig) => layers.NamedText | null,
+): Configured => flags.configOf(command, TABLE, environment, overridesOf)

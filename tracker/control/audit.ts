@@ -1,5 +1,5 @@
-// Who changed what, when and from where: one place for all calls of the control API. Each leaves a line in
-// the event log and on standard output. Refuses: secrets; they are in answers, and only requests are told.
+// Audit log for the control API: who changed what, when and from where. Each audited call adds a line to the
+// event log and to standard output. Only requests are logged, because secrets appear only in responses.
 
 import type { DescMessage, Message } from '@bufbuild/protobuf'
 import { isReflectMessage, reflect } from '@bufbuild/protobuf/reflect'
@@ -12,60 +12,63 @@ import {
 } from '@connectrpc/connect'
 import { type Caller, refusalOf, ruleOf } from './roles.ts'
 
-/** A change that somebody asked for, and what came of it. */
-export type Audited = {
-  /** Name of the token. */
+/** An audit record: a requested change and its outcome. */
+export type AuditRecord = {
+  /** Name of the caller's token. */
   readonly who: string
   readonly role: string
-  /** Address of the caller. */
+  /** The caller's address. */
   readonly from: string
-  /** `ChangeSettings interval_seconds=900`: the call and its fields. */
+  /** The method and its fields, such as `ChangeSettings interval_seconds=900`. */
   readonly what: string
-  /** `done`, or the code of the error: `deadline_exceeded` may have happened all the same. */
+  /** `done` or the error code. After `deadline_exceeded` the change may still have been applied. */
   readonly outcome: string
 }
 
-export type Asker = { readonly caller: Caller; readonly address: string }
+export type CallerInfo = { readonly caller: Caller; readonly address: string }
 
-/** Set for each request before its call is made. */
-export const ASKER = createContextKey<Asker>({ caller: { name: '', role: 'reader' }, address: '' })
+/** Context key for the authenticated caller. It is set before each request is handled. */
+export const CALLER_KEY = createContextKey<CallerInfo>({ caller: { name: '', role: 'reader' }, address: '' })
 
-/** Characters of `what`, and elements of a list that are told. */
-const WHAT_MOST = 300
-const ELEMENTS_MOST = 3
+/** Maximum length of `what`, and maximum number of list elements that are logged. */
+const MAX_SUMMARY_LENGTH = 300
+const MAX_LOGGED_ELEMENTS = 3
 
-type Note = (audited: Audited) => void
+type AuditSink = (audited: AuditRecord) => void
 
-/** Before anything of a call is read: throws if its caller may not make it, and tells `note` of it. */
-export const admitting =
-  (note: Note) =>
+/**
+ * Returns an authorization check that runs before a request's body is read. It throws if the caller lacks
+ * permission, and audits the denial.
+ */
+export const authorizing =
+  (note: AuditSink) =>
   ({ method, values }: HandlerContext): void => {
-    const { caller, address } = values.get(ASKER)
+    const { caller, address } = values.get(CALLER_KEY)
     const refused = refusalOf(caller, method)
     if (refused === null) return
-    const said = { who: caller.name, role: caller.role, from: address, what: method.name }
-    if (ruleOf(method)?.audited !== false) note({ ...said, outcome: codeOf(refused) })
+    const reflected = { who: caller.name, role: caller.role, from: address, what: method.name }
+    if (ruleOf(method)?.audited !== false) note({ ...reflected, outcome: codeOf(refused) })
     throw refused
   }
 
-/** Tells `note` of each audited call once it is answered. */
+/** Returns an interceptor that records each audited call when it completes. */
 export const auditing =
-  (note: Note): Interceptor =>
+  (note: AuditSink): Interceptor =>
   (next) =>
   async (request) => {
     if (ruleOf(request.method)?.audited !== true) return await next(request)
-    const { caller, address } = request.contextValues.get(ASKER)
+    const { caller, address } = request.contextValues.get(CALLER_KEY)
     const fields = request.stream ? '' : fieldsOf(request.method.input, request.message)
-    const what = `${request.method.name}${fields}`.slice(0, WHAT_MOST)
-    const told = (outcome: string): void =>
+    const what = `${request.method.name}${fields}`.slice(0, MAX_SUMMARY_LENGTH)
+    const record = (outcome: string): void =>
       note({ who: caller.name, role: caller.role, from: address, what, outcome })
     try {
       const response = await next(request)
-      told('done')
+      record('done')
       return response
     } catch (error) {
-      // Nothing has happened, and whoever asked goes on to the leader.
-      if (ConnectError.from(error).code !== Code.Unavailable) told(codeOf(error))
+      // Unavailable is not audited: nothing changed, and the client retries at the leader.
+      if (ConnectError.from(error).code !== Code.Unavailable) record(codeOf(error))
       throw error
     }
   }
@@ -73,26 +76,26 @@ export const auditing =
 const codeOf = (error: unknown): string =>
   Code[ConnectError.from(error).code]!.replaceAll(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()
 
-/** ` interval_seconds=900 members=r1,r2`: whatever is set. */
+/** Formats the fields that are set, such as ` interval_seconds=900 members=r1,r2`. */
 function fieldsOf(schema: DescMessage, message: Message): string {
-  const said = reflect(schema, message)
+  const reflected = reflect(schema, message)
   return schema.fields
-    .filter((field) => said.isSet(field))
+    .filter((field) => reflected.isSet(field))
     .map((field) => {
-      const value = said.get(field)
+      const value = reflected.get(field)
       const word = (one: unknown): string =>
         field.enum === undefined
           ? textOf(one)
           : (field.enum.value[one as number]?.localName.toLowerCase() ?? String(one))
       if (field.fieldKind !== 'list') return ` ${field.name}=${word(value)}`
       const all = [...(value as Iterable<unknown>)]
-      const more = all.length > ELEMENTS_MOST ? ` and ${all.length - ELEMENTS_MOST} more` : ''
-      return ` ${field.name}=${all.slice(0, ELEMENTS_MOST).map(word).join(',')}${more}`
+      const more = all.length > MAX_LOGGED_ELEMENTS ? ` and ${all.length - MAX_LOGGED_ELEMENTS} more` : ''
+      return ` ${field.name}=${all.slice(0, MAX_LOGGED_ELEMENTS).map(word).join(',')}${more}`
     })
     .join('')
 }
 
-/** Bytes as hexadecimal digits; text so that it cannot look like another field or line. */
+/** Formats bytes as hexadecimal, and quotes text that could be mistaken for another field or line. */
 const textOf = (value: unknown): string => {
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
   const text = isReflectMessage(value) ? fieldsOf(value.desc, value.message).trim() : String(value)

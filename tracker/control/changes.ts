@@ -1,9 +1,9 @@
-// Settings and access lists: what is in force, and changing them through the log, one change at a time.
-// Refuses: settings out of their limits, and lists that changed since the caller looked.
+// Reads the cluster's settings and access lists, and changes them through the Raft log, one change at a time.
+// Rejects out-of-range settings and list updates with a stale revision.
 
 import { type AccessOperation, ALLOW, accessEntries, accessState, DENY } from '../swarm/access.ts'
 import { accessEntry, networksEntry, settingsEntry } from '../swarm/entry.ts'
-import { C_ACCESS, NETWORKS_MOST } from '../swarm/layout.ts'
+import { C_ACCESS, MAX_DENIED_NETWORKS } from '../swarm/layout.ts'
 import {
   type AnyList,
   DENIED_NETWORKS,
@@ -11,22 +11,22 @@ import {
   NETWORKS_FROM,
   networksState,
 } from '../swarm/networks.ts'
-import { type Settings, settingsAt, settingsFault } from '../swarm/settings.ts'
+import { type Settings, settingsAt, validateSettings } from '../swarm/settings.ts'
 import type { Store } from '../swarm/store.ts'
-import { Credentials, tooEarly } from './credentials.ts'
-import { type Restore, restoringOf } from './restoring.ts'
+import { Credentials, clusterVersionTooLow } from './credentials.ts'
+import { createRestore, type Restore } from './restoring.ts'
 
-/** What became of a change that an administrator asked for. */
-export type Changed =
+/** Outcome of an administrative change. */
+export type ChangeResult =
   | { readonly kind: 'done' }
-  /** Wrong in itself: asking again is useless. */
+  /** The request was rejected, and retrying it unchanged will not help. */
   | { readonly kind: 'invalid' | 'conflict' | 'full' | 'missing'; readonly why: string }
-  /** Not now, and nothing has happened. */
+  /** Nothing changed. A later retry may succeed. */
   | { readonly kind: 'refused'; readonly why: string }
-  /** Not known whether it happened. */
+  /** The change may or may not have been applied. */
   | { readonly kind: 'unknown'; readonly why: string }
 
-export type Undone = Exclude<Changed, { kind: 'done' }>
+export type ChangeFailure = Exclude<ChangeResult, { kind: 'done' }>
 
 export type Propose = (entry: Uint8Array) => Promise<'committed' | 'refused' | 'unknown'>
 
@@ -34,38 +34,42 @@ export type AccessView = { readonly active: boolean; readonly revision: number; 
 
 export type Changes = {
   settings(): Settings
-  changeSettings(change: Partial<Settings>): Promise<Changed>
+  changeSettings(change: Partial<Settings>): Promise<ChangeResult>
   access(list: AnyList): AccessView
-  /** 20 bytes each, sorted: info_hashes, or networks (wire/network.ts). */
+  /** Returns a list's sorted 20-byte entries: info hashes, or networks (wire/network.ts). */
   infoHashes(list: AnyList): Uint8Array[]
-  /** `expectedRevision` null: whatever the list is now. `hashes`: 20 bytes each. */
+  /**
+   * Changes a list. A null `expectedRevision` skips the revision check. `hashes` holds concatenated 20-byte
+   * entries.
+   */
   changeAccess(
     list: AnyList,
     operation: AccessOperation,
     expectedRevision: number | null,
     hashes: Uint8Array,
-  ): Promise<Changed>
+  ): Promise<ChangeResult>
   readonly credentials: Credentials
   restore: Restore
-  /** Torrents and peers there are. */
+  /** Returns the current numbers of torrents and peers. */
   swarms(): { readonly torrents: number; readonly peers: number }
 }
 
 /**
- * `store`: this thread's view of the table; `propose` resolves once the entry is applied to it; `elsewhere`:
- * whom to ask instead, as a sentence, '' where this replica leads.
+ * Creates the change operations. `store` is this thread's view of the swarm table. `propose` resolves once
+ * the entry is applied to it. `leaderHint` returns a message that names the replica to contact instead, or ''
+ * if this one is the leader.
  */
 export function changesOf(
   store: Store,
   propose: Propose,
-  elsewhere: () => Promise<string> = async () => '',
+  leaderHint: () => Promise<string> = async () => '',
 ): Changes {
-  const commit = async (entry: Uint8Array): Promise<Changed> => {
+  const commit = async (entry: Uint8Array): Promise<ChangeResult> => {
     const outcome = await propose(entry)
-    return told(outcome, outcome === 'refused' ? await elsewhere() : '')
+    return resultOf(outcome, outcome === 'refused' ? await leaderHint() : '')
   }
   let last: Promise<unknown> = Promise.resolve()
-  /** One at a time, so that what was checked before a change is still so when it is made. */
+  /** Serializes changes, so that a change's preconditions still hold when it is applied. */
   const inTurn = <T>(change: () => Promise<T>): Promise<T> => {
     const mine = last.then(change)
     last = mine.catch(() => {})
@@ -73,19 +77,20 @@ export function changesOf(
   }
   return {
     credentials: new Credentials({ store, inTurn, commit }),
-    restore: restoringOf(store, propose, elsewhere),
+    restore: createRestore(store, propose, leaderHint),
     swarms: () => ({ torrents: store.torrentCount, peers: store.peerCount }),
     settings: () => store.settings,
     changeSettings: (change) =>
       inTurn(async () => {
-        const fault = settingsFault({ ...store.settings, ...change })
-        if (fault !== null) return { kind: 'invalid', why: fault }
+        const problem = validateSettings({ ...store.settings, ...change })
+        if (problem !== null) return { kind: 'invalid', why: problem }
         if (Object.keys(change).length === 0) return { kind: 'done' }
         const known = settingsAt(store.level, change)
-        const early = Object.keys(change).find(
+        const unsupported = Object.keys(change).find(
           (key) => known[key as keyof Settings] !== change[key as keyof Settings],
         )
-        if (early !== undefined) return { kind: 'refused', why: `${early}: ${tooEarly(store.level)}` }
+        if (unsupported !== undefined)
+          return { kind: 'refused', why: `${unsupported}: ${clusterVersionTooLow(store.level)}` }
         return await commit(settingsEntry(change))
       }),
     access: (list) => stateOf(store, list),
@@ -102,10 +107,10 @@ export function changesOf(
             why: `the list has revision ${before.revision} by now, not ${expectedRevision}`,
           }
         if (list === DENIED_NETWORKS) {
-          if (store.level < NETWORKS_FROM) return { kind: 'refused', why: tooEarly(store.level) }
+          if (store.level < NETWORKS_FROM) return { kind: 'refused', why: clusterVersionTooLow(store.level) }
           const more = operation === 'replace' ? 0 : before.entries
-          if (more + hashes.length / 20 > NETWORKS_MOST && operation !== 'remove')
-            return { kind: 'full', why: `at most ${NETWORKS_MOST} networks can be denied` }
+          if (more + hashes.length / 20 > MAX_DENIED_NETWORKS && operation !== 'remove')
+            return { kind: 'full', why: `at most ${MAX_DENIED_NETWORKS} networks can be denied` }
           return await commit(networksEntry(operation, before.revision + 1, hashes))
         }
         const limit = store.buffers.limits.access
@@ -125,12 +130,12 @@ export function changesOf(
 const stateOf = (store: Store, list: AnyList): AccessView =>
   list === DENIED_NETWORKS ? networksState(store) : accessState(store, list)
 
-function told(outcome: 'committed' | 'refused' | 'unknown', elsewhere: string): Changed {
+function resultOf(outcome: 'committed' | 'refused' | 'unknown', leaderHint: string): ChangeResult {
   if (outcome === 'committed') return { kind: 'done' }
   if (outcome === 'refused')
     return {
       kind: 'refused',
-      why: elsewhere || 'this replica cannot store changes now, its disk is full; try again',
+      why: leaderHint || 'this replica cannot store changes now, its disk is full; try again',
     }
   return {
     kind: 'unknown',
@@ -139,7 +144,8 @@ function told(outcome: 'committed' | 'refused' | 'unknown', elsewhere: string): 
 }
 
 /**
- * Reads the access table while nobody writes it: its sequence number is even and the same before and after.
+ * Reads the access table under its seqlock: retries until the sequence number is even and unchanged across
+ * the read.
  */
 function consistent<T>(store: Store, read: () => T): T {
   for (;;) {

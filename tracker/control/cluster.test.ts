@@ -1,4 +1,4 @@
-// The control API over real sockets and a real swarm table: who gets in, and what the calls do.
+// Tests authentication and the calls of the control API, over real sockets and with a real swarm table.
 
 import assert from 'node:assert/strict'
 import { request as http1Request } from 'node:http'
@@ -19,7 +19,7 @@ import { clusterClient } from '../ctl/client.ts'
 import { controlToken } from '../keys/network-key.ts'
 import { ALLOW } from '../swarm/access.ts'
 import { Apply } from '../swarm/apply.ts'
-import { birthEntry } from '../swarm/entry.ts'
+import { bootstrapEntry } from '../swarm/entry.ts'
 import { allocate, limitsFor } from '../swarm/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/settings.ts'
 import { Store } from '../swarm/store.ts'
@@ -28,20 +28,21 @@ import { clusterRoutes } from './cluster.ts'
 import { hostAllowed } from './guard.ts'
 import { startControlServer } from './server.ts'
 import { Tokens } from './tokens.ts'
-import { RUNS } from './world.case.ts'
+import { RUNNING_STUBS } from './world.case.ts'
 
 const TOKEN = controlToken('0123456789abcdef0123456789abcdef')
 const HASH = Buffer.alloc(20, 7)
 
 /**
- * A control API over a table whose log is a function call. `outcome` stands in for the log where it fails.
+ * Starts a control API whose proposals are applied directly to a table. Set `outcome` to simulate a failed
+ * proposal.
  */
 async function world(t: TestContext) {
   const limits = { ...limitsFor(16 * 1024 * 1024, false), access: 10 }
   const store = new Store(allocate(limits, true))
   const log = new Apply(store, { part() {}, batch() {} })
   log.apply(
-    birthEntry({
+    bootstrapEntry({
       clusterId: 'c'.repeat(32),
       hashSeed: 5,
       idKey: [1, 2],
@@ -83,14 +84,14 @@ async function world(t: TestContext) {
   }
   const save = async () => ({ totalBytes: 6, pieces: piecesOf('abc', 'def') })
   const top = () => ({ networks: [], torrents: [], named: [] })
-  const born = { top, notices: null as never, members, changes, snapshot: async () => 42, save }
+  const member = { top, notices: null as never, members, changes, snapshot: async () => 42, save }
   const routes = clusterRoutes({
     status: async () => ({ name: 'r0', state: State.SERVING, raft: { term: 3n } }),
-    born: () => (told.born ? born : null),
+    born: () => (told.born ? member : null),
     awaits: () => (told.born ? '' : 'no answer from r1'),
     drain: async (forMs, undo) => `${forMs} ${undo}`,
     stop: (purge) => seen.stops.push(purge),
-    ...RUNS,
+    ...RUNNING_STUBS,
   })
   const live = () => ({ ok: true, reason: '' })
   const tokens = new Tokens()
@@ -134,7 +135,10 @@ const failsWith =
     return true
   }
 
-/** A plain POST of Status with the headers given; resolves with status and body. */
+/**
+ * Sends a raw HTTP request (by default a Status call) with the given headers. Resolves with the status code
+ * and body.
+ */
 function post(port: number, headers: Record<string, string>, path = '/skep.cluster.v1.Cluster/Status') {
   return new Promise<{ status: number; body: string }>((resolve, reject) => {
     const method = path === '/health' ? 'GET' : 'POST'
@@ -153,7 +157,7 @@ function post(port: number, headers: Record<string, string>, path = '/skep.clust
   })
 }
 
-test('nobody without the token gets an answer, but for health', async (t) => {
+test('every path except /health requires a valid token', async (t) => {
   const { port, url } = await world(t)
   assert.equal((await post(port, {})).status, 401)
   assert.equal((await post(port, { authorization: `Basic ${TOKEN}` })).status, 401)
@@ -165,7 +169,7 @@ test('nobody without the token gets an answer, but for health', async (t) => {
   await assert.rejects(client(url, 'wrong').status({}), failsWith(Code.Unauthenticated, /wrong token/))
 })
 
-test('a browser led here by DNS rebinding or by another page is refused even with the token', async (t) => {
+test('a foreign Host or Origin header is rejected even with a valid token', async (t) => {
   const { port } = await world(t)
   const authorization = `Bearer ${TOKEN}`
   assert.equal((await post(port, { authorization, host: `evil.example:${port}` })).status, 403)
@@ -175,7 +179,7 @@ test('a browser led here by DNS rebinding or by another page is refused even wit
   assert.equal((await post(port, { authorization, origin: `http://localhost:${port}` })).status, 200)
 })
 
-test('which hosts are ours', () => {
+test('only IP addresses, localhost and configured names are allowed as Host', () => {
   for (const host of [
     '127.0.0.1',
     '10.1.2.3:8169',
@@ -199,7 +203,7 @@ test('which hosts are ours', () => {
     assert.ok(!hostAllowed(host, ['r0']), String(host))
 })
 
-test('the same call by Connect, gRPC-Web and gRPC over HTTP/2, on one port', async (t) => {
+test('one port serves Connect, gRPC-Web and gRPC', async (t) => {
   const { url } = await world(t)
   const interceptors = [bearer(TOKEN)]
   for (const transport of [
@@ -213,7 +217,7 @@ test('the same call by Connect, gRPC-Web and gRPC over HTTP/2, on one port', asy
   }
 })
 
-test('settings change only within their limits, and only those that are named', async (t) => {
+test('ChangeSettings changes only the given fields and enforces their limits', async (t) => {
   const { url } = await world(t)
   const ctl = client(url)
   await ctl.changeSettings({ intervalSeconds: 900, allowPrivate: AllowPrivate.OFF })
@@ -237,7 +241,7 @@ test('settings change only within their limits, and only those that are named', 
   assert.equal((await ctl.getSettings({})).settings?.intervalSeconds, 900)
 })
 
-test('access lists: replace, add, remove, off; revisions; room', async (t) => {
+test('access lists support replace, add, remove and off, with revision and capacity checks', async (t) => {
   const { url } = await world(t)
   const ctl = client(url)
   const list = AccessList.DENY
@@ -277,16 +281,16 @@ test('access lists: replace, add, remove, off; revisions; room', async (t) => {
   assert.deepEqual([off.active, off.entries], [false, 0])
 })
 
-test('changes sent at once are made one after the other', async () => {
+test('concurrent changes are serialized', async () => {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
   const log = new Apply(store, { part() {}, batch() {} })
-  let under = 0
+  let inFlight = 0
   const changes = changesOf(store, async (entry) => {
-    assert.equal(++under, 1, 'two changes under way')
+    assert.equal(++inFlight, 1, 'two changes under way')
     await new Promise(setImmediate)
     log.apply(entry)
-    under--
+    inFlight--
     return 'committed'
   })
   const adds = [1, 2, 3, 4, 5].map((i) => changes.changeAccess(ALLOW, 'add', null, Buffer.alloc(20, i)))
@@ -294,7 +298,7 @@ test('changes sent at once are made one after the other', async () => {
   assert.deepEqual(changes.access(ALLOW), { active: true, entries: 5, revision: 5 })
 })
 
-test('a change that was not made is told from one that may have been', async (t) => {
+test('a rejected change and a change with an unknown outcome have different error codes', async (t) => {
   const { seen, url } = await world(t)
   const ctl = client(url)
   seen.outcome = 'refused'
@@ -306,7 +310,7 @@ test('a change that was not made is told from one that may have been', async (t)
   )
 })
 
-test('watch goes on until the caller goes away; snapshot and stop', async (t) => {
+test('Watch streams until the client disconnects, and Snapshot and Stop reach the replica', async (t) => {
   const { seen, url } = await world(t)
   const ctl = client(url)
   let messages = 0
@@ -325,7 +329,7 @@ test('watch goes on until the caller goes away; snapshot and stop', async (t) =>
   assert.deepEqual(seen.stops, [true])
 })
 
-test('bytes that are no HTTP end the connection, and nothing else', async (t) => {
+test('malformed HTTP closes the connection without affecting the server', async (t) => {
   const { port, url } = await world(t)
   for (const bytes of [
     '\0\0\0',
@@ -343,7 +347,7 @@ test('bytes that are no HTTP end the connection, and nothing else', async (t) =>
   assert.equal((await client(url).status({})).name, 'r0')
 })
 
-test('a body beyond the limit is refused', async (t) => {
+test('an oversized request body is rejected', async (t) => {
   const { url } = await world(t)
   const infoHashes = [Buffer.alloc(9 * 1024 * 1024)]
   const large = client(url).changeAccess({
@@ -354,7 +358,7 @@ test('a body beyond the limit is refused', async (t) => {
   await assert.rejects(large, failsWith(Code.ResourceExhausted, /larger/))
 })
 
-test('members: requests reach the leader as they are, and its refusals come back as they are', async (t) => {
+test('membership requests and their errors are passed through unchanged', async (t) => {
   const { url, told } = await world(t)
   const cluster = client(url)
   assert.equal((await cluster.promoteMembers({ members: ['r1', 'r2'] })).message, 'r1 votes now')
@@ -380,36 +384,36 @@ test('members: requests reach the leader as they are, and its refusals come back
   assert.deepEqual(numbers, [2n])
 })
 
-test('faults: to a member that there is, within limits, and ended on request', async (t) => {
+test('InjectFault validates the member and the parameters, and a zero duration clears the fault', async (t) => {
   const { url, told } = await world(t)
   const cluster = client(url)
   await cluster.injectFault({ member: 'r1', cut: Cut.BOTH, durationMs: 1000 })
   await cluster.injectFault({ member: '7', durationMs: 0 })
   const [[first, cut], second] = told.faults as [[number, { cut: string }], unknown]
   assert.deepEqual([first, cut.cut, second], [7, 'both', [7, null]])
-  for (const [request, sentence] of [
+  for (const [request, expected] of [
     [{ member: 'r9', cut: Cut.BOTH, durationMs: 1000 }, /no other member called r9/],
     [{ member: 'r1', durationMs: 1000 }, /needs cut, delay_ms or loss/],
     [{ member: 'r1', loss: 2, durationMs: 1000 }, /loss from 0 to 1/],
   ] as const)
-    await assert.rejects(cluster.injectFault(request), failsWith(Code.InvalidArgument, sentence))
+    await assert.rejects(cluster.injectFault(request), failsWith(Code.InvalidArgument, expected))
 })
 
-test('before the birth of its cluster a replica tells its status, drains and stops, and nothing else', async (t) => {
+test('before bootstrap a replica serves status, drain and stop, and rejects cluster calls', async (t) => {
   const { url, told, seen } = await world(t)
   told.born = false
   const cluster = client(url)
   assert.equal((await cluster.status({})).name, 'r0')
   assert.equal((await cluster.drain({ forMs: 5 })).message, '5 false')
   await assert.rejects(cluster.drain({ forMs: 600_001 }), failsWith(Code.InvalidArgument, /600000/))
-  for (const asked of [
+  for (const call of [
     () => cluster.getSettings({}),
     () => cluster.removeMember({ member: 'r1' }),
     () => cluster.snapshot({}),
     () => Array.fromAsync(cluster.saveSnapshot({})),
     () => Array.fromAsync(cluster.events({})),
   ])
-    await assert.rejects(asked, failsWith(Code.Unavailable, /no member of a cluster yet.*no answer from r1/))
+    await assert.rejects(call, failsWith(Code.Unavailable, /no member of a cluster yet.*no answer from r1/))
   await cluster.stop({})
   assert.deepEqual(seen.stops, [false])
   told.born = true
@@ -418,7 +422,7 @@ test('before the birth of its cluster a replica tells its status, drains and sto
   assert.ok(pieces.every(({ totalBytes }) => totalBytes === 6n))
 })
 
-test('while keys are replaced, the tokens of both are taken, and a client finds the one that is', async (t) => {
+test('during key rotation the server accepts both tokens and the client finds a valid one', async (t) => {
   const { url, tokens } = await world(t)
   const fresh = controlToken('f'.repeat(32))
   const both = clusterClient(url, [fresh, TOKEN])

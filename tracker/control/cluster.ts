@@ -1,5 +1,5 @@
-// The control API's calls: skep.cluster.v1.Cluster over whatever serves a replica. Messages in, messages out.
-// Refuses: knowing sockets, tokens and threads; server.ts lets in only who may ask.
+// Implements the control API service, skep.cluster.v1.Cluster, on top of a replica. Transport and
+// authentication are handled in server.ts.
 
 import { setTimeout as wait } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
@@ -21,54 +21,57 @@ import { type MemberCalls, memberCalls } from './members.ts'
 import { notifyBrowser } from './notify-browser.ts'
 import { settingsChange, settingsMessage } from './settings.ts'
 import { type Top, topMessage } from './top.ts'
-import { done } from './undone.ts'
+import { assertChanged } from './undone.ts'
 
 export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
 
-/** What the control API can do to a replica that is a member of a cluster. */
-export type Born = {
+/** Operations available once the replica is a member of a cluster. */
+export type MemberOperations = {
   readonly changes: Changes
   readonly members: MemberCalls
-  /** Who asks most now. */
+  /** Returns the current top clients and torrents. */
   top(): Top
   readonly notices: Pick<Notices, 'keys' | 'tell'>
-  /** Resolves with the snapshot's index once it is on disk. */
+  /** Takes a snapshot. Resolves with its index once it is on disk. */
   snapshot(): Promise<number>
-  /** A snapshot of now as a portable file, piece by piece. */
+  /** Streams a backup of the current state in the portable file format. */
   save(): Promise<{ readonly totalBytes: number; readonly pieces: AsyncIterable<Uint8Array> }>
 }
 
-/** What it can do to any. */
-export type Controlled = {
+/** Operations available on any replica. */
+export type ControlledReplica = {
   status(): Promise<StatusMessage>
-  /** Null: it is no member yet. */
-  born(): Born | null
-  /** What is awaited until then. */
+  /** Returns the member operations, or null if the replica is not a running member. */
+  born(): MemberOperations | null
+  /** Describes what the replica is waiting for while it is not a member. */
   awaits(): string
   /**
-   * Hands leadership over and is not ready; goes on answering for `forMs`, or until `signal`. Resolves with
-   * what came of it.
+   * Transfers leadership and fails readiness, then keeps serving for `forMs` or until `signal` aborts.
+   * Resolves with a message about the result.
    */
   drain(forMs: number, undo: boolean, signal: AbortSignal): Promise<string>
-  /** Begins to stop; returns at once. `keepControl`: it can be started again, and nothing else changes. */
+  /**
+   * Starts stopping the replica and returns immediately. With `keepControl`, the control API stays up so that
+   * the replica can be restarted.
+   */
   stop(purge: boolean, keepControl: boolean): void
-  /** It was stopped so that it can be started again. */
+  /** True if the replica was stopped with `keepControl` and can be restarted. */
   stopped(): boolean
-  /** Begins to start again; returns at once. */
+  /** Starts a stopped replica and returns immediately. */
   start(): void
   readonly setup: Pick<Setup, 'shown' | 'change'>
 }
 
-/** What somebody asked of the process of a replica. */
-export type Asked =
+/** A lifecycle request to the replica's process. */
+export type LifecycleRequest =
   | { readonly what: 'stop'; readonly purge: boolean; readonly keepControl: boolean }
   | { readonly what: 'start' }
 
 const WATCH_DEFAULT_MS = 1000
-const WATCH_LEAST_MS = 100
-const WATCH_MOST_MS = 60_000
-/** Longest drain, milliseconds. */
-const DRAIN_MOST_MS = 600_000
+const MIN_WATCH_MS = 100
+const MAX_WATCH_MS = 60_000
+/** Maximum drain duration. */
+const MAX_DRAIN_MS = 600_000
 
 const OPERATIONS: Readonly<Record<number, Operation>> = {
   [AccessOperation.REPLACE]: 'replace',
@@ -78,9 +81,9 @@ const OPERATIONS: Readonly<Record<number, Operation>> = {
 }
 
 export const clusterRoutes =
-  (replica: Controlled) =>
+  (replica: ControlledReplica) =>
   (router: ConnectRouter): void => {
-    const born = (): Born => {
+    const requireMember = (): MemberOperations => {
       const member = replica.born()
       if (member !== null) return member
       throw new ConnectError(
@@ -94,58 +97,57 @@ export const clusterRoutes =
       status: () => replica.status(),
       async *watch({ periodMs }, { signal }) {
         const period = periodMs === 0 ? WATCH_DEFAULT_MS : periodMs
-        if (period < WATCH_LEAST_MS || period > WATCH_MOST_MS)
-          throw new ConnectError(
-            `period_ms must be ${WATCH_LEAST_MS} to ${WATCH_MOST_MS}`,
-            Code.InvalidArgument,
-          )
+        if (period < MIN_WATCH_MS || period > MAX_WATCH_MS)
+          throw new ConnectError(`period_ms must be ${MIN_WATCH_MS} to ${MAX_WATCH_MS}`, Code.InvalidArgument)
         while (!signal.aborted) {
           yield { status: await replica.status() }
           await wait(period, undefined, { signal, ref: false }).catch(() => {})
         }
       },
-      getSettings: () => ({ settings: settingsMessage(born().changes.settings()) }),
+      getSettings: () => ({ settings: settingsMessage(requireMember().changes.settings()) }),
       async changeSettings(request) {
-        const { changes } = born()
-        done(await changes.changeSettings(settingsChange(request)))
+        const { changes } = requireMember()
+        assertChanged(await changes.changeSettings(settingsChange(request)))
         return { settings: settingsMessage(changes.settings()) }
       },
       getAccess({ list }) {
-        const { changes } = born()
+        const { changes } = requireMember()
         const number = listOf(list)
         const { active, revision } = changes.access(number)
         return { active, revision, infoHashes: changes.infoHashes(number) as Uint8Array<ArrayBuffer>[] }
       },
       async changeAccess({ list, operation, infoHashes, expectedRevision }) {
-        const { changes } = born()
+        const { changes } = requireMember()
         const number = listOf(list)
         const named = OPERATIONS[operation]
         if (named === undefined)
           throw new ConnectError('operation must be replace, add, remove or off', Code.InvalidArgument)
         if (infoHashes.some((hash) => hash.length !== INFO_HASH_BYTES))
           throw new ConnectError(`each info_hash must have ${INFO_HASH_BYTES} bytes`, Code.InvalidArgument)
-        done(await changes.changeAccess(number, named, expectedRevision ?? null, Buffer.concat(infoHashes)))
+        assertChanged(
+          await changes.changeAccess(number, named, expectedRevision ?? null, Buffer.concat(infoHashes)),
+        )
         return changes.access(number)
       },
-      top: () => topMessage(born().top()),
-      notifyBrowser: (request) => notifyBrowser(born().notices, request),
-      ...memberCalls(() => born().members),
-      ...credentialCalls(() => born().changes.credentials),
-      snapshot: async () => ({ snapshotIndex: BigInt(await born().snapshot()) }),
+      top: () => topMessage(requireMember().top()),
+      notifyBrowser: (request) => notifyBrowser(requireMember().notices, request),
+      ...memberCalls(() => requireMember().members),
+      ...credentialCalls(() => requireMember().changes.credentials),
+      snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().snapshot()) }),
       async *saveSnapshot() {
-        const { totalBytes, pieces } = await born().save()
+        const { totalBytes, pieces } = await requireMember().save()
         for await (const piece of pieces)
           yield { piece: piece as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
       },
       async restoreSwarms(requests) {
-        const { changes } = born()
-        done(await changes.restore(requests))
+        const { changes } = requireMember()
+        assertChanged(await changes.restore(requests))
         const { torrents, peers } = changes.swarms()
         return { torrents: BigInt(torrents), peers: BigInt(peers) }
       },
       async drain({ forMs, undo }, { signal }) {
-        if (forMs > DRAIN_MOST_MS)
-          throw new ConnectError(`for_ms must be 0 to ${DRAIN_MOST_MS}`, Code.InvalidArgument)
+        if (forMs > MAX_DRAIN_MS)
+          throw new ConnectError(`for_ms must be 0 to ${MAX_DRAIN_MS}`, Code.InvalidArgument)
         return { message: await replica.drain(forMs, undo, signal) }
       },
       stop({ purge, keepControl }) {
@@ -156,8 +158,9 @@ export const clusterRoutes =
             'this replica is stopped and cannot leave its cluster: start it first (skep ctl start)',
             Code.FailedPrecondition,
           )
-        // Whoever is no member yet may be waited for by others, and has nothing to come back to.
-        if (keepControl && !replica.stopped()) born()
+        // Throws if the replica is not a member yet: others may be waiting for it to bootstrap, and it has no
+        // state to restart from.
+        if (keepControl && !replica.stopped()) requireMember()
         replica.stop(purge, keepControl)
         return {}
       },
@@ -172,8 +175,8 @@ export const clusterRoutes =
             'this replica runs: stop it first, and keep its control API (skep ctl stop --stay)',
             Code.FailedPrecondition,
           )
-        const fault = replica.setup.change(changes)
-        if (fault !== '') throw new ConnectError(fault, Code.InvalidArgument)
+        const problem = replica.setup.change(changes)
+        if (problem !== '') throw new ConnectError(problem, Code.InvalidArgument)
         return { options: replica.setup.shown() }
       },
     })

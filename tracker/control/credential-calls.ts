@@ -1,5 +1,5 @@
-// The control API's calls about tickets, client keys and tokens: messages in, messages out. Refuses: deciding
-// (credentials.ts), and to tell a secret to whoever only looks.
+// Control API handlers for passkeys, client keys and tokens. They convert messages; the logic is in
+// credentials.ts. List calls never return secrets.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
@@ -13,7 +13,7 @@ import {
 import type { Credential } from '../swarm/credentials.ts'
 import { type Credentials, missing } from './credentials.ts'
 import type { Role } from './roles.ts'
-import { done } from './undone.ts'
+import { assertChanged } from './undone.ts'
 
 type Calls = Pick<
   ServiceImpl<typeof Cluster>,
@@ -36,10 +36,10 @@ export const TOKEN_ROLES: { readonly [R in Role]: TokenRole } = {
   admin: TokenRole.ADMIN,
 }
 
-/** `cluster`: throws what a client is told before there is one. */
+/** Returns the handlers. `cluster` throws the client-facing error if the replica is not a member yet. */
 export function credentialCalls(cluster: () => Credentials): Calls {
   const revoke = async (kind: 'ticket' | 'key' | 'token', name: string): Promise<Record<string, never>> => {
-    done(await cluster().revoke(kind, name))
+    assertChanged(await cluster().revoke(kind, name))
     return {}
   }
   const page = (kind: 'ticket' | 'key', { pageSize, pageToken }: { pageSize: number; pageToken: string }) => {
@@ -52,15 +52,15 @@ export function credentialCalls(cluster: () => Credentials): Calls {
     return { found, nextPageToken: next === 0 ? '' : String(next) }
   }
   return {
-    listTickets(asked) {
-      const { found, nextPageToken } = page('ticket', asked)
-      return { tickets: found.map(ticketMessage), nextPageToken }
+    listTickets(request) {
+      const { found, nextPageToken } = page('ticket', request)
+      return { tickets: found.map(passkeyMessage), nextPageToken }
     },
     getTicket({ name }) {
-      const ticket = cluster().named('ticket', name)
-      if (ticket === null) throw new ConnectError(missing('ticket', name).why, Code.NotFound)
-      const text = cluster().textOf(ticket)
-      if (text !== null) return { ticket: ticketMessage(ticket), text }
+      const passkey = cluster().named('ticket', name)
+      if (passkey === null) throw new ConnectError(missing('ticket', name).why, Code.NotFound)
+      const text = cluster().textOf(passkey)
+      if (text !== null) return { ticket: passkeyMessage(passkey), text }
       throw new ConnectError(
         'this cluster began with a saved table, and has no ticket key yet: skep ctl tickets rotate draws one',
         Code.FailedPrecondition,
@@ -70,21 +70,21 @@ export function credentialCalls(cluster: () => Credentials): Calls {
       const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
       const hash = infoHash.length === 0 ? null : infoHash
       const added = await cluster().add({ kind: 'ticket', name, infoHash: hash, peersMost, ...lifetime })
-      done(added)
-      return { ticket: ticketMessage(added.credential), text: added.text }
+      assertChanged(added)
+      return { ticket: passkeyMessage(added.credential), text: added.text }
     },
     revokeTicket: ({ name }) => revoke('ticket', name),
     async rotateTicketKey() {
-      done(await cluster().rotate())
+      assertChanged(await cluster().rotate())
       return { generation: cluster().generation }
     },
-    listKeys(asked) {
-      const { found, nextPageToken } = page('key', asked)
+    listKeys(request) {
+      const { found, nextPageToken } = page('key', request)
       return { keys: found.map(keyMessage), nextPageToken }
     },
     async addKey({ name, lifetimeSeconds }) {
       const added = await cluster().add({ kind: 'key', name, lifetimeSeconds: Number(lifetimeSeconds) })
-      done(added)
+      assertChanged(added)
       return { key: keyMessage(added.credential), text: added.text }
     },
     revokeKey: ({ name }) => revoke('key', name),
@@ -95,7 +95,7 @@ export function credentialCalls(cluster: () => Credentials): Calls {
         throw new ConnectError('role must be reader, operator or admin', Code.InvalidArgument)
       const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
       const added = await cluster().add({ kind: 'token', name, role: named, ...lifetime })
-      done(added)
+      assertChanged(added)
       return { token: tokenMessage(added.credential), text: added.text }
     },
     revokeToken: ({ name }) => revoke('token', name),
@@ -111,15 +111,15 @@ const common = ({ name, expirySeconds, madeSeconds }: Credential) => ({
 const seen = ({ seenSecondsAgo }: Credential) =>
   seenSecondsAgo === null ? {} : { seenSecondsAgo: BigInt(seenSecondsAgo) }
 
-const ticketMessage = (ticket: Credential): MessageInitShape<typeof TicketSchema> => ({
-  ...common(ticket),
-  ...seen(ticket),
-  infoHash: new Uint8Array(ticket.infoHash ?? []),
-  peersMost: ticket.peersMost,
-  peers: ticket.peers,
-  uploadedBytes: BigInt(ticket.uploadedBytes),
-  downloadedBytes: BigInt(ticket.downloadedBytes),
-  announces: BigInt(ticket.announces),
+const passkeyMessage = (passkey: Credential): MessageInitShape<typeof TicketSchema> => ({
+  ...common(passkey),
+  ...seen(passkey),
+  infoHash: new Uint8Array(passkey.infoHash ?? []),
+  peersMost: passkey.peersMost,
+  peers: passkey.peers,
+  uploadedBytes: BigInt(passkey.uploadedBytes),
+  downloadedBytes: BigInt(passkey.downloadedBytes),
+  announces: BigInt(passkey.announces),
 })
 
 const keyMessage = (key: Credential): MessageInitShape<typeof KeySchema> => ({ ...common(key), ...seen(key) })

@@ -1,4 +1,4 @@
-// Tickets, keys and tokens by the control API, over a real table whose log is a function call.
+// Tests managing passkeys, client keys and tokens through the control API, with a real table and a fake log.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -23,7 +23,7 @@ const failsWith = (code: Code, message: RegExp) => (error: unknown) => {
   return true
 }
 
-test('a ticket is made, shown again, told apart from others, and revoked', async (t) => {
+test('passkeys can be added, fetched, rotated and revoked, and their names are unique', async (t) => {
   const { root } = await world(t)
   const { text, ticket } = await root.addTicket({
     name: 'ada',
@@ -51,7 +51,7 @@ test('a ticket is made, shown again, told apart from others, and revoked', async
   assert.notEqual((await root.addTicket({ name: 'ada', infoHash: HASH })).text, text)
 })
 
-test('lists come in pages, each ticket once, whatever changes between them', async (t) => {
+test('pagination returns each passkey once, even if the list changes between pages', async (t) => {
   const { root } = await world(t)
   const names = Array.from({ length: 7 }, (_, i) => `t${i}`)
   for (const name of names) await root.addTicket({ name })
@@ -67,7 +67,7 @@ test('lists come in pages, each ticket once, whatever changes between them', asy
   await assert.rejects(root.listTickets({ pageToken: 'x' }), failsWith(Code.InvalidArgument, /page_token/))
 })
 
-test('names that look the same are the same, however they were typed', async (t) => {
+test('names are compared after Unicode normalization', async (t) => {
   const { root } = await world(t)
   await root.addTicket({ name: 'Zo\u00eb' })
   await assert.rejects(root.addTicket({ name: 'Zoe\u0308' }), failsWith(Code.Aborted, /already/))
@@ -75,17 +75,17 @@ test('names that look the same are the same, however they were typed', async (t)
   assert.deepEqual((await root.listTickets({})).tickets, [])
 })
 
-test('a cluster that began with a saved table shows its tickets again once it has a key', async (t) => {
+test('after a restore, passkeys can be fetched again once the signing key is rotated', async (t) => {
   const { root, store } = await world(t)
   await root.addTicket({ name: 'ada' })
-  // What no file brings.
+  // Clear the signing keys, which a backup does not contain.
   store.control.fill(0, C_CREDENTIAL_KEYS, C_CREDENTIAL_KEYS + 24)
   await assert.rejects(root.getTicket({ name: 'ada' }), failsWith(Code.FailedPrecondition, /tickets rotate/))
   await root.rotateTicketKey({})
   assert.match((await root.getTicket({ name: 'ada' })).text, /^[\w-]{27}$/)
 })
 
-test('an end that no clock of the cluster reaches is refused in words', async (t) => {
+test('an expiry after the year 2106 is rejected', async (t) => {
   const { root } = await world(t)
   const lifetimeSeconds = 36_500n * 86_400n
   await assert.rejects(
@@ -94,7 +94,7 @@ test('an end that no clock of the cluster reaches is refused in words', async (t
   )
 })
 
-test('a token opens what its role allows until it is revoked, and is kept as no more than a hash', async (t) => {
+test('a token grants the permissions of its role until it is revoked', async (t) => {
   const { client, root } = await world(t)
   const { text } = await root.addToken({ name: 'ada', role: TokenRole.OPERATOR })
   const ada = client(text)
@@ -118,7 +118,7 @@ test('a token opens what its role allows until it is revoked, and is kept as no 
   await assert.rejects(root.addToken({ name: 'ada' }), failsWith(Code.InvalidArgument, /role must be/))
 })
 
-test('a client key is a line that an agent can read', async (t) => {
+test('a new client key is returned in the format that the agent reads', async (t) => {
   const { root } = await world(t)
   const { text } = await root.addKey({ name: 'seed.box' })
   const key = readClientKey(text)
@@ -127,28 +127,28 @@ test('a client key is a line that an agent can read', async (t) => {
   assert.deepEqual((await root.listKeys({})).keys, [])
 })
 
-test('while a member of an older version may be there, nothing is made, and no setting is changed in vain', async (t) => {
+test('credentials and the passkey setting are rejected while the cluster version is too low', async (t) => {
   const { root } = await world(t, { level: 3 })
-  for (const asked of [
+  for (const call of [
     root.addTicket({ name: 'ada' }),
     root.rotateTicketKey({}),
     root.changeSettings({ tickets: TicketMode.REQUIRED }),
   ])
-    await assert.rejects(asked, failsWith(Code.Unavailable, /works at level 3/))
+    await assert.rejects(call, failsWith(Code.Unavailable, /works at level 3/))
   await root.changeSettings({ tickets: TicketMode.OFF, numwantMax: 100 })
 })
 
-test('metrics by ticket are for holders of a token alone', async (t) => {
+test('per-passkey metrics require a token', async (t) => {
   const { root, port } = await world(t)
   await root.addTicket({ name: 'ada "the first"' })
-  const ask = (headers: Record<string, string>) =>
+  const fetchMetrics = (headers: Record<string, string>) =>
     fetch(`http://127.0.0.1:${port}/metrics/tickets`, { headers })
-  assert.equal((await ask({})).status, 401)
-  const text = await (await ask({ authorization: `Bearer ${ROOT}` })).text()
+  assert.equal((await fetchMetrics({})).status, 401)
+  const text = await (await fetchMetrics({ authorization: `Bearer ${ROOT}` })).text()
   assert.match(text, /^skep_ticket_uploaded_bytes_total\{ticket="ada \\"the first\\""\} 0$/m)
 })
 
-test('each change leaves who asked for what, from where, and what came of it; and no secret', async (t) => {
+test('changes are audited with caller, address, request and outcome, but without secrets', async (t) => {
   const { audits, client, root } = await world(t)
   await root.getSettings({})
   const { text } = await root.addToken({ name: 'ada', role: TokenRole.OPERATOR })

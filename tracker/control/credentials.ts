@@ -1,16 +1,16 @@
-// Tickets, client keys and tokens: made and revoked through the log, one change at a time, and read from the
-// table. Refuses: to keep a secret that was handed out; a ticket's and a key's text is made anew from the
-// cluster's keys, a token's is told once.
+// Creates and revokes passkeys, client keys and tokens through the Raft log, and reads them from the swarm
+// table. Issued secrets are not stored. Passkeys and client keys are derived from the cluster's keys on
+// demand, and a token is returned only once.
 
 import { randomBytes } from 'node:crypto'
 import { clientKeyLine } from '@skep/wire/signing.ts'
-import { keySecret, ticketText } from '../credentials/ticket.ts'
+import { encodePasskey, keySecret } from '../credentials/ticket.ts'
 import {
   addEntry,
-  credentialFault,
   type NewCredential,
   revokeEntry,
   rotateEntry,
+  validateCredential,
 } from '../swarm/credential-entry.ts'
 import {
   CREDENTIALS_FROM,
@@ -23,160 +23,168 @@ import {
   credentialsOf,
   credentialsRevision,
 } from '../swarm/credentials.ts'
-import { CREDENTIALS_MOST } from '../swarm/layout.ts'
+import { MAX_CREDENTIALS } from '../swarm/layout.ts'
 import type { Store } from '../swarm/store.ts'
-import type { Changed, Undone } from './changes.ts'
-import { digestOf, isAmong, type KeptToken, ROOT } from './tokens.ts'
+import type { ChangeFailure, ChangeResult } from './changes.ts'
+import { digestOf, isAmong, ROOT, type StoredToken } from './tokens.ts'
 
-export type Wish = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'peersMost'> & {
-  /** 0: it does not expire. */
+export type CredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'peersMost'> & {
+  /** 0 means that the credential never expires. */
   readonly lifetimeSeconds: number
 }
 
 export type Added = { readonly kind: 'done'; readonly credential: Credential; readonly text: string }
 
-/** What is changed by whom it is told through. */
-type Ways = {
+/** The table, and the functions that serialize and commit changes. */
+type CredentialDependencies = {
   readonly store: Store
   readonly inTurn: <T>(change: () => Promise<T>) => Promise<T>
-  readonly commit: (entry: Uint8Array) => Promise<Changed>
-  /** Unix time. */
+  readonly commit: (entry: Uint8Array) => Promise<ChangeResult>
+  /** Returns Unix time in milliseconds. */
   readonly nowMs?: () => number
 }
 
-/** Bytes of a token that are drawn. */
+/** Number of random bytes in a token. */
 const TOKEN_BYTES = 32
-/** Each is compared with whatever is shown. */
-const TOKENS_MOST = 256
-/** Credentials of a page: read and written in some ten milliseconds. */
-const PAGE_MOST = 1000
-/** By which people and programs know a token that lies about. */
+/** Maximum number of tokens. Authentication compares against all of them. */
+const MAX_TOKENS = 256
+/** Maximum page size. A full page takes on the order of ten milliseconds to read and serialize. */
+const MAX_PAGE_SIZE = 1000
+/** Prefix that lets people and secret scanners recognize a leaked token. */
 const TOKEN_PREFIX = 'skep_'
 
 export class Credentials {
-  private readonly ways: Ways
+  private readonly dependencies: CredentialDependencies
   private tokens: { readonly revision: number; readonly all: readonly Credential[] } = {
     revision: -1,
     all: [],
   }
 
-  constructor(ways: Ways) {
-    this.ways = ways
+  constructor(dependencies: CredentialDependencies) {
+    this.dependencies = dependencies
   }
 
   list(kind: CredentialKind): readonly Credential[] {
-    return credentialsOf(this.ways.store, kind)
+    return credentialsOf(this.dependencies.store, kind)
   }
 
-  /** Of a kind of which there may be many: a list of all of them would keep others waiting. */
-  page(kind: 'ticket' | 'key', slot: number, most = PAGE_MOST): CredentialPage {
-    return credentialsFrom(this.ways.store, kind, slot, Math.min(most, PAGE_MOST))
+  /**
+   * Returns one page, starting at `slot`. Listing all passkeys or keys at once would block the event loop.
+   */
+  page(kind: 'ticket' | 'key', slot: number, limit = MAX_PAGE_SIZE): CredentialPage {
+    return credentialsFrom(this.dependencies.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE))
   }
 
-  /** Null: nobody has this name. */
+  /** Returns the credential with this name, or null if there is none. */
   named(kind: CredentialKind, name: string): Credential | null {
-    return credentialNamed(this.ways.store, kind, spelled(name))
+    return credentialNamed(this.dependencies.store, kind, normalizeName(name))
   }
 
-  /** Of the tokens that were made, by SHA-256. */
-  readonly token = (digest: Uint8Array): KeptToken | null => {
-    const { store } = this.ways
+  /** Looks up an issued token by its SHA-256 hash. */
+  readonly token = (digest: Uint8Array): StoredToken | null => {
+    const { store } = this.dependencies
     const revision = credentialsRevision(store)
     if (revision !== this.tokens.revision) this.tokens = { revision, all: credentialsOf(store, 'token') }
-    return keptTokens(this.tokens.all)(digest)
+    return tokenLookup(this.tokens.all)(digest)
   }
 
-  /** What the holder of a ticket or a key is given; null: the cluster has no keys yet to make it from. */
+  /**
+   * Returns the secret text of a passkey or client key, or null if the cluster has no key to derive it from
+   * yet.
+   */
   textOf(credential: Credential): string | null {
-    const { generation, ticketKey, clientSecret } = credentialKeys(this.ways.store)
+    const { generation, ticketKey, clientSecret } = credentialKeys(this.dependencies.store)
     if (credential.kind === 'ticket')
-      return ticketKey && ticketText({ ...credential, key: ticketKey, generation })
+      return ticketKey && encodePasskey({ ...credential, key: ticketKey, generation })
     return (
       clientSecret && clientKeyLine({ ...credential, secret: keySecret(clientSecret, credential.number) })
     )
   }
 
-  add({ lifetimeSeconds, ...said }: Wish): Promise<Added | Undone> {
-    const { inTurn, commit, nowMs = Date.now } = this.ways
-    const wish = { ...said, name: spelled(said.name) }
+  add({ lifetimeSeconds, ...fields }: CredentialRequest): Promise<Added | ChangeFailure> {
+    const { inTurn, commit, nowMs = Date.now } = this.dependencies
+    const request = { ...fields, name: normalizeName(fields.name) }
     return inTurn(async () => {
-      const { kind, name } = wish
-      const early = this.early()
-      if (early !== null) return early
+      const { kind, name } = request
+      const versionError = this.versionError()
+      if (versionError !== null) return versionError
       const token = kind === 'token' ? `${TOKEN_PREFIX}${randomBytes(TOKEN_BYTES).toString('base64url')}` : ''
       const madeSeconds = Math.floor(nowMs() / 1000)
       const expirySeconds = lifetimeSeconds === 0 ? 0 : madeSeconds + lifetimeSeconds
-      const asked = { ...wish, expirySeconds, ...(token !== '' && { tokenHash: digestOf(token) }) }
-      const fault = kind === 'token' && name === ROOT ? OF_ROOT : credentialFault(asked)
-      if (fault !== null) return { kind: 'invalid', why: fault }
-      if (this.named(kind, name) !== null) return taken(kind, name)
-      if (kind === 'token' && this.list(kind).length >= TOKENS_MOST)
-        return { kind: 'full', why: `there are ${TOKENS_MOST} tokens, which is the most: revoke some` }
+      const candidate = { ...request, expirySeconds, ...(token !== '' && { tokenHash: digestOf(token) }) }
+      const problem = kind === 'token' && name === ROOT ? ROOT_NAME_RESERVED : validateCredential(candidate)
+      if (problem !== null) return { kind: 'invalid', why: problem }
+      if (this.named(kind, name) !== null) return nameTaken(kind, name)
+      if (kind === 'token' && this.list(kind).length >= MAX_TOKENS)
+        return { kind: 'full', why: `there are ${MAX_TOKENS} tokens, which is the most: revoke some` }
       const mark = randomBytes(4).readUInt32LE()
-      const came = await commit(addEntry({ ...asked, madeSeconds, mark, spare: randomBytes(64) }))
-      if (came.kind !== 'done') return came
+      const result = await commit(addEntry({ ...candidate, madeSeconds, mark, spare: randomBytes(64) }))
+      if (result.kind !== 'done') return result
       const credential = this.named(kind, name)
       if (credential === null)
         return {
           kind: 'full',
-          why: `there are ${CREDENTIALS_MOST} credentials, which is the most: revoke some`,
+          why: `there are ${MAX_CREDENTIALS} credentials, which is the most: revoke some`,
         }
-      if (credential.mark !== mark) return taken(kind, name)
-      // Adding it has drawn the keys, if there were none.
+      if (credential.mark !== mark) return nameTaken(kind, name)
+      // Adding a credential generates the cluster's keys if there were none.
       return { kind: 'done', credential, text: token === '' ? this.textOf(credential)! : token }
     })
   }
 
-  revoke(kind: CredentialKind, name: string): Promise<Changed> {
-    const { inTurn, commit } = this.ways
+  revoke(kind: CredentialKind, name: string): Promise<ChangeResult> {
+    const { inTurn, commit } = this.dependencies
     return inTurn(async () =>
       this.named(kind, name) === null
         ? missing(kind, name)
-        : await commit(revokeEntry({ kind, name: spelled(name) })),
+        : await commit(revokeEntry({ kind, name: normalizeName(name) })),
     )
   }
 
-  /** A new key for tickets; texts made with the one before stay good until the next time. */
-  rotate(): Promise<Changed> {
-    const { inTurn, commit } = this.ways
-    return inTurn(async () => this.early() ?? (await commit(rotateEntry({ key: randomBytes(32) }))))
+  /**
+   * Rotates the passkey signing key. Passkeys signed with the previous key stay valid until the next
+   * rotation.
+   */
+  rotate(): Promise<ChangeResult> {
+    const { inTurn, commit } = this.dependencies
+    return inTurn(async () => this.versionError() ?? (await commit(rotateEntry({ key: randomBytes(32) }))))
   }
 
-  /** Of the ticket key in force. */
+  /** Generation of the current passkey signing key. */
   get generation(): number {
-    return credentialKeys(this.ways.store).generation
+    return credentialKeys(this.dependencies.store).generation
   }
 
-  private early(): Undone | null {
-    const { level } = this.ways.store
-    return level >= CREDENTIALS_FROM ? null : { kind: 'refused', why: tooEarly(level) }
+  private versionError(): ChangeFailure | null {
+    const { level } = this.dependencies.store
+    return level >= CREDENTIALS_FROM ? null : { kind: 'refused', why: clusterVersionTooLow(level) }
   }
 }
 
-/** By SHA-256. Each is looked at, and as long, whichever fits. */
-export const keptTokens =
+/** Returns a lookup by SHA-256 hash. It compares against every token in constant time. */
+export const tokenLookup =
   (tokens: readonly Credential[]) =>
-  (digest: Uint8Array): KeptToken | null => {
+  (digest: Uint8Array): StoredToken | null => {
     const found = tokens.filter(({ tokenHash }) => isAmong(digest, [tokenHash!]))[0]
     return found === undefined ? null : { ...found, role: found.role! }
   }
 
-/** Names that look the same are the same: é may come as one character or as two (Unicode NFC). */
-const spelled = (name: string): string => name.normalize()
+/** Normalizes a name to Unicode NFC, so that composed and decomposed forms of é are equal. */
+const normalizeName = (name: string): string => name.normalize()
 
-const OF_ROOT = `${ROOT} is the name of the tokens that are made from the network key: choose another one`
+const ROOT_NAME_RESERVED = `${ROOT} is the name of the tokens that are made from the network key: choose another one`
 
-const taken = (kind: CredentialKind, name: string): Undone => ({
+const nameTaken = (kind: CredentialKind, name: string): ChangeFailure => ({
   kind: 'conflict',
   why: `there is a ${kind} called ${name} already: revoke it first, or choose another name`,
 })
 
-export const missing = (kind: CredentialKind, name: string): Undone => ({
+export const missing = (kind: CredentialKind, name: string): ChangeFailure => ({
   kind: 'missing',
   why: `there is no ${kind} called ${name}`,
 })
 
-/** Why the cluster does not do yet what it will. */
-export const tooEarly = (level: number): string =>
+/** Returns the error message for a feature that needs a higher cluster version. */
+export const clusterVersionTooLow = (level: number): string =>
   `the cluster works at level ${level}, and cannot do this yet: its level rises when every replica has run ` +
   'this version for a while (skep ctl status)'

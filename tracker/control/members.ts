@@ -1,10 +1,11 @@
-// The control API's calls about members: who votes, who leads, what happened, and faults on request. Refuses:
-// deciding; the leader does (membership/requests.ts), and says why not in a sentence that goes on unchanged.
+// Control API handlers for membership changes, leadership transfer, the event log and fault injection. The
+// leader validates membership requests (membership/requests.ts), and its error messages are passed through
+// unchanged.
 
 import { setTimeout as wait } from 'node:timers/promises'
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import { type Cluster, Cut, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { askTheLeader } from '../replica/membership/requests.ts'
+import { notLeaderMessage } from '../replica/membership/requests.ts'
 import type { ReplicaHandle } from '../replica-thread/handle.ts'
 import { monotonicMs } from '../threads/state.ts'
 
@@ -15,17 +16,17 @@ type Calls = Pick<
   'promoteMembers' | 'demoteMembers' | 'removeMember' | 'transferLeadership' | 'events' | 'injectFault'
 >
 
-/** Between two looks for new events, milliseconds. */
-const EVENTS_MS = 200
-/** Longest fault, milliseconds: whoever injected it may be gone. */
-const FAULT_MOST_MS = 600_000
-const DELAY_MOST_MS = 60_000
+/** Polling interval for new events. */
+const EVENT_POLL_MS = 200
+/** Maximum duration of an injected fault, so that it ends even if the client is gone. */
+const MAX_FAULT_MS = 600_000
+const MAX_DELAY_MS = 60_000
 
 const NOT_ALLOWED = 'faults are not allowed here: start this replica with --allow-faults'
 
 const CUTS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
 
-/** `replica`: throws what a client is told while there are no members to speak of. */
+/** Returns the handlers. `replica` throws the client-facing error if the replica is not a member yet. */
 export function memberCalls(replica: () => MemberCalls): Calls {
   const asked = async (request: Parameters<MemberCalls['members']>[0]): Promise<{ message: string }> => {
     const { ok, sentence, again } = await replica().members(request)
@@ -33,9 +34,9 @@ export function memberCalls(replica: () => MemberCalls): Calls {
     throw new ConnectError(sentence, again ? Code.Unavailable : Code.FailedPrecondition)
   }
   return {
-    promoteMembers: ({ members }) => asked({ kind: 'promote', who: some(members) }),
-    demoteMembers: ({ members }) => asked({ kind: 'demote', who: some(members) }),
-    removeMember: ({ member }) => asked({ kind: 'remove', who: some([member])[0]! }),
+    promoteMembers: ({ members }) => asked({ kind: 'promote', who: requireMembers(members) }),
+    demoteMembers: ({ members }) => asked({ kind: 'demote', who: requireMembers(members) }),
+    removeMember: ({ member }) => asked({ kind: 'remove', who: requireMembers([member])[0]! }),
     transferLeadership: ({ member }) => asked({ kind: 'transfer', to: member }),
     async *events({ since, follow }, { signal }) {
       let seen = Number(since)
@@ -45,7 +46,7 @@ export function memberCalls(replica: () => MemberCalls): Calls {
           const ids = { number: BigInt(number), term: BigInt(term), memberId: BigInt(member) }
           yield { ...ids, at, kind, memberName: name, memberNumber: called, detail }
         }
-        if (follow) await wait(EVENTS_MS, undefined, { signal, ref: false }).catch(() => {})
+        if (follow) await wait(EVENT_POLL_MS, undefined, { signal, ref: false }).catch(() => {})
       } while (follow && !signal.aborted)
     },
     async injectFault({ member, cut, delayMs, loss, durationMs, own }) {
@@ -55,9 +56,9 @@ export function memberCalls(replica: () => MemberCalls): Calls {
         ...(loss > 0 && { loss }),
         untilMs: monotonicMs() + durationMs,
       }
-      if (durationMs > FAULT_MOST_MS || delayMs > DELAY_MOST_MS || !(loss >= 0 && loss <= 1))
+      if (durationMs > MAX_FAULT_MS || delayMs > MAX_DELAY_MS || !(loss >= 0 && loss <= 1))
         throw new ConnectError(
-          `a fault has duration_ms up to ${FAULT_MOST_MS}, delay_ms up to ${DELAY_MOST_MS}, and loss from 0 to 1`,
+          `a fault has duration_ms up to ${MAX_FAULT_MS}, delay_ms up to ${MAX_DELAY_MS}, and loss from 0 to 1`,
           Code.InvalidArgument,
         )
       if (own !== OwnFault.UNSPECIFIED) {
@@ -85,15 +86,15 @@ export function memberCalls(replica: () => MemberCalls): Calls {
   }
 }
 
-function some(members: readonly string[]): readonly string[] {
+function requireMembers(members: readonly string[]): readonly string[] {
   if (members.length > 0 && members.every((member) => member !== '')) return members
   throw new ConnectError('a member must be named', Code.InvalidArgument)
 }
 
-/** Whom to ask for a change instead of this replica, as a sentence; '': it leads. */
-export async function elsewhere(replica: Pick<ReplicaHandle, 'status'>): Promise<string> {
+/** Returns a message that names the leader to contact, or '' if this replica is the leader. */
+export async function redirectToLeader(replica: Pick<ReplicaHandle, 'status'>): Promise<string> {
   const { role, leader, members } = await replica.status()
   if (role === 'leader') return ''
   const led = members.find((member) => member.id === leader)
-  return askTheLeader(led?.name ?? '', led?.controlAddress ?? '')
+  return notLeaderMessage(led?.name ?? '', led?.controlAddress ?? '')
 }

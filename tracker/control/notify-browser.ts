@@ -1,4 +1,5 @@
-// The call by which a browser says of which swarms it wants to hear. Refuses: what is no subscription.
+// Handler for NotifyBrowser, which validates a browser's Web Push subscription and registers it for a set of
+// swarms.
 
 import { Code, ConnectError } from '@connectrpc/connect'
 import { INFO_HASH_BYTES } from '@skep/wire/info-hash.ts'

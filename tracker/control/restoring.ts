@@ -1,37 +1,40 @@
-// A restore into the running cluster, driven by its leader: sheets go into the log one by one, as fast as a
-// majority stores them, and one entry puts them in force (swarm/replace.ts). Both may be proposed again: a
-// sheet counts once, and what is in force says by which restore. Refuses: to replace what the caller has not
-// named, sheets that are none, and a second restore beside the first.
+// Restores a backup into a running cluster, driven by the leader. The chunks (`sheet` in the API) are
+// committed to the log one by one, and a final entry activates them (swarm/replace.ts). Both kinds of entry
+// are idempotent, so they can be proposed again. A non-empty table is replaced only if the caller names the
+// cluster ID. Malformed chunks and concurrent restores are rejected.
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
 import { clusterIdOf } from '../swarm/apply.ts'
-import { replaceEntry, sheetEntry } from '../swarm/entry.ts'
+import { replaceEntry, restoreChunkEntry } from '../swarm/entry.ts'
 import { C_RESTORED } from '../swarm/layout.ts'
 import { REPLACED_FROM } from '../swarm/replace.ts'
-import { SheetReader } from '../swarm/sheets.ts'
+import { RestoreChunkValidator } from '../swarm/sheets.ts'
 import type { Store } from '../swarm/store.ts'
 import { monotonicMs } from '../threads/state.ts'
-import type { Changed, Propose } from './changes.ts'
+import type { ChangeResult, Propose } from './changes.ts'
 
-/** One entry is proposed for so long, milliseconds; in the log, what waits is dropped after twice that. */
-const PATIENCE_MS = 30_000
-const AGAIN_MS = 50
+/**
+ * How long to keep retrying one entry. The state machine discards an unfinished restore after twice this
+ * time.
+ */
+const PROPOSE_TIMEOUT_MS = 30_000
+const RETRY_MS = 50
 
 export type RestoreRequest = {
   readonly replaceClusterId: string
   readonly sheet: Uint8Array
   readonly sheets?: number | undefined
 }
-export type Restore = (requests: AsyncIterable<RestoreRequest>) => Promise<Changed>
+export type Restore = (requests: AsyncIterable<RestoreRequest>) => Promise<ChangeResult>
 
-export function restoringOf(store: Store, propose: Propose, elsewhere: () => Promise<string>): Restore {
+export function createRestore(store: Store, propose: Propose, leaderHint: () => Promise<string>): Restore {
   let busy = false
   return async (requests) => {
     if (busy) return { kind: 'refused', why: 'another restore is under way here: wait for its end' }
     busy = true
     try {
-      return await new Restoring(store, propose, elsewhere).run(requests)
+      return await new Restoring(store, propose, leaderHint).run(requests)
     } finally {
       busy = false
     }
@@ -41,19 +44,19 @@ export function restoringOf(store: Store, propose: Propose, elsewhere: () => Pro
 class Restoring {
   private readonly store: Store
   private readonly propose: Propose
-  private readonly elsewhere: () => Promise<string>
+  private readonly leaderHint: () => Promise<string>
   private readonly id: readonly [number, number]
-  private readonly reader = new SheetReader()
+  private readonly reader = new RestoreChunkValidator()
 
-  constructor(store: Store, propose: Propose, elsewhere: () => Promise<string>) {
+  constructor(store: Store, propose: Propose, leaderHint: () => Promise<string>) {
     this.store = store
     this.propose = propose
-    this.elsewhere = elsewhere
+    this.leaderHint = leaderHint
     const bytes = randomBytes(8)
     this.id = [bytes.readInt32LE(0), bytes.readInt32LE(4)]
   }
 
-  async run(requests: AsyncIterable<RestoreRequest>): Promise<Changed> {
+  async run(requests: AsyncIterable<RestoreRequest>): Promise<ChangeResult> {
     let replace: string | null = null
     let number = 0
     for await (const { replaceClusterId, sheet, sheets } of requests) {
@@ -63,26 +66,27 @@ class Restoring {
         replace = replaceClusterId
       }
       if (sheets !== undefined) {
-        if (sheets === number) return await this.putInForce(number, replace === '')
+        if (sheets === number) return await this.activate(number, replace === '')
         return {
           kind: 'invalid',
           why: `${sheets} sheets were announced, ${number} came: nothing was replaced`,
         }
       }
       const words = new Int32Array(Uint8Array.from(sheet.subarray(0, sheet.length & ~3)).buffer)
-      const fault = sheet.length % 4 === 0 ? this.reader.fault(words) : 'a sheet that ends within a word'
-      if (fault !== null) return { kind: 'invalid', why: `sheet ${number}: ${fault}; nothing was replaced` }
-      const outcome = await this.insist(sheetEntry(this.id, number, words), () => false)
+      const problem = sheet.length % 4 === 0 ? this.reader.fault(words) : 'a sheet that ends within a word'
+      if (problem !== null)
+        return { kind: 'invalid', why: `sheet ${number}: ${problem}; nothing was replaced` }
+      const outcome = await this.proposeWithRetry(restoreChunkEntry(this.id, number, words), () => false)
       if (outcome !== '') return { kind: 'refused', why: `nothing was replaced: ${outcome}` }
       number++
     }
     return { kind: 'invalid', why: 'the sheets end in the middle: nothing was replaced' }
   }
 
-  /** Why it may not begin. */
-  private async refusal(replace: string): Promise<Changed | null> {
+  /** Returns why the restore cannot start, or null if it can. */
+  private async refusal(replace: string): Promise<ChangeResult | null> {
     const { store } = this
-    const leader = await this.elsewhere()
+    const leader = await this.leaderHint()
     if (leader !== '') return { kind: 'refused', why: leader }
     if (store.level < REPLACED_FROM)
       return {
@@ -104,10 +108,10 @@ class Restoring {
     return null
   }
 
-  private async putInForce(sheets: number, onlyEmpty: boolean): Promise<Changed> {
+  private async activate(sheets: number, onlyEmpty: boolean): Promise<ChangeResult> {
     const { store, id } = this
     const done = (): boolean => store.control[C_RESTORED] === id[0] && store.control[C_RESTORED + 1] === id[1]
-    const outcome = await this.insist(replaceEntry(id, sheets, onlyEmpty), done)
+    const outcome = await this.proposeWithRetry(replaceEntry(id, sheets, onlyEmpty), done)
     if (done()) return { kind: 'done' }
     if (outcome !== '')
       return {
@@ -122,15 +126,18 @@ class Restoring {
     }
   }
 
-  /** Proposes until it is committed, or `done`; else returns why not. */
-  private async insist(entry: Uint8Array, done: () => boolean): Promise<string> {
-    for (const untilMs = monotonicMs() + PATIENCE_MS; ; ) {
+  /**
+   * Proposes an entry until it is committed or `done` returns true. Returns '' on success, or else the reason
+   * for giving up.
+   */
+  private async proposeWithRetry(entry: Uint8Array, done: () => boolean): Promise<string> {
+    for (const untilMs = monotonicMs() + PROPOSE_TIMEOUT_MS; ; ) {
       const outcome = await this.propose(entry)
       if (outcome === 'committed' || done()) return ''
-      const leader = await this.elsewhere()
+      const leader = await this.leaderHint()
       if (leader !== '') return `leadership has moved: ${leader}`
       if (monotonicMs() > untilMs) return 'the cluster cannot store changes now'
-      await wait(AGAIN_MS)
+      await wait(RETRY_MS)
     }
   }
 }

@@ -1,32 +1,32 @@
-// Who may do what: by the table that names every call, and tried over a socket with tokens of each role.
+// Tests role-based authorization by making every call over a socket with a token of each role.
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { Cluster, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type ClusterClient, clusterClient } from '../ctl/client.ts'
-import { type Controlled, clusterRoutes } from './cluster.ts'
-import { CALLS, mayAs, ROLES, type Role } from './roles.ts'
+import { type ControlledReplica, clusterRoutes } from './cluster.ts'
+import { CALLS, hasRole, ROLES, type Role } from './roles.ts'
 import { startControlServer } from './server.ts'
-import { digestOf, type KeptToken, Tokens } from './tokens.ts'
-import { RUNS } from './world.case.ts'
+import { digestOf, type StoredToken, Tokens } from './tokens.ts'
+import { RUNNING_STUBS } from './world.case.ts'
 
-test('every call of the service has its role', () => {
+test('every method of the service has a required role', () => {
   assert.deepEqual(Object.keys(CALLS).sort(), Cluster.methods.map((method) => method.localName).sort())
 })
 
-/** A replica that nobody reaches: whoever is let through is told so. */
-const REPLICA: Controlled = {
+/** A replica that is not a cluster member, so that authorized calls have no effect. */
+const REPLICA: ControlledReplica = {
   status: async () => ({ name: 'r0', state: State.SERVING }),
   born: () => null,
   awaits: () => 'nobody is let further',
   drain: async () => 'drained',
   stop: () => {},
-  ...RUNS,
+  ...RUNNING_STUBS,
 }
 
 async function world(t: TestContext) {
-  const kept = new Map<string, KeptToken>()
+  const kept = new Map<string, StoredToken>()
   const tokens = new Tokens(() => 1_000_000)
   tokens.setRoot(['made-from-the-network-key'])
   tokens.setKept((digest) => kept.get(Buffer.from(digest).toString('hex')) ?? null)
@@ -44,7 +44,9 @@ async function world(t: TestContext) {
   return { add, kept, root }
 }
 
-/** What a call with nothing in it came to; '' where it was answered. */
+/**
+ * Makes a call with an empty request. Returns the PermissionDenied message, or '' if the call was authorized.
+ */
 async function outcome(client: ClusterClient, call: keyof typeof CALLS): Promise<string> {
   const make = client[call] as (request: unknown) => unknown
   const { methodKind } = Cluster.method[call]
@@ -59,7 +61,7 @@ async function outcome(client: ClusterClient, call: keyof typeof CALLS): Promise
   }
 }
 
-test('a token makes the calls of its role and those below, and is told which role another call needs', async (t) => {
+test('a role permits its own and lower calls, and a denial names the required role', async (t) => {
   const { add, root } = await world(t)
   const clients = ROLES.map((role) => [role, add(`a-${role}`, role)] as const)
   for (const [call, { role: needed }] of Object.entries(CALLS)) {
@@ -67,7 +69,7 @@ test('a token makes the calls of its role and those below, and is told which rol
     for (const [role, client] of clients)
       assert.equal(
         await outcome(client, call as keyof typeof CALLS),
-        mayAs(role, needed)
+        hasRole(role, needed)
           ? ''
           : `${name} needs the role ${needed}, and the token "a-${role}" has the role ${role}`,
       )
@@ -75,7 +77,7 @@ test('a token makes the calls of its role and those below, and is told which rol
   }
 })
 
-test('a revoked token ends what it has opened, and opens nothing; so does one that has expired', async (t) => {
+test('revoking a token closes its streams, and revoked or expired tokens are rejected', async (t) => {
   const { add, kept } = await world(t)
   const ada = add('ada', 'reader')
   const watched = (async () => {

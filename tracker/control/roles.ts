@@ -1,84 +1,84 @@
-// Which role each call of the control API needs, and which of them change something: one table, so that no
-// call is forgotten (roles.test.ts walks the service). Refuses: a call that is not in the table.
+// The required role of each control API method, and whether it is audited. A method that is missing from the
+// table is denied, and roles.test.ts checks that none is missing.
 
 import type { DescMethod } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 
-/** Each may do all that the one before may. */
+/** Roles in ascending order. Each includes the permissions of the previous ones. */
 export const ROLES = ['reader', 'operator', 'admin'] as const
 export type Role = (typeof ROLES)[number]
 
-/** Who asks: by which token, and what it allows. */
+/** An authenticated caller. */
 export type Caller = {
-  /** Of the token; `root`: one that is made from the network key. */
+  /** Token name. Tokens derived from the network key are named `root`. */
   readonly name: string
   readonly role: Role
 }
 
 type Rule = {
   readonly role: Role
-  /** It leaves a line of who, what, when and from where (audit.ts). */
+  /** True if the call is written to the audit log (audit.ts). */
   readonly audited: boolean
 }
 
-const looks = (role: Role): Rule => ({ role, audited: false })
-const changes = (role: Role): Rule => ({ role, audited: true })
+const unaudited = (role: Role): Rule => ({ role, audited: false })
+const auditedRule = (role: Role): Rule => ({ role, audited: true })
 
-/** By the name of the method in JavaScript. */
+/** Rules by the method's JavaScript name. */
 export const CALLS: { readonly [K in keyof (typeof Cluster)['method']]: Rule } = {
-  status: looks('reader'),
-  watch: looks('reader'),
-  notifyBrowser: looks('reader'),
-  events: looks('reader'),
-  getSettings: looks('reader'),
-  getConfiguration: looks('reader'),
-  getAccess: looks('reader'),
-  listTickets: looks('reader'),
-  listKeys: looks('reader'),
+  status: unaudited('reader'),
+  watch: unaudited('reader'),
+  notifyBrowser: unaudited('reader'),
+  events: unaudited('reader'),
+  getSettings: unaudited('reader'),
+  getConfiguration: unaudited('reader'),
+  getAccess: unaudited('reader'),
+  listTickets: unaudited('reader'),
+  listKeys: unaudited('reader'),
 
-  // Whose networks ask for what is theirs.
-  top: looks('operator'),
-  changeSettings: changes('operator'),
-  changeAccess: changes('operator'),
-  snapshot: changes('operator'),
-  // Whoever has the file knows all peers.
-  saveSnapshot: changes('operator'),
-  drain: changes('operator'),
-  transferLeadership: changes('operator'),
-  // Its text lets anybody in who has it.
-  getTicket: changes('operator'),
-  addTicket: changes('operator'),
-  revokeTicket: changes('operator'),
-  rotateTicketKey: changes('operator'),
-  addKey: changes('operator'),
-  revokeKey: changes('operator'),
+  // Reveals which client networks request which torrents.
+  top: unaudited('operator'),
+  changeSettings: auditedRule('operator'),
+  changeAccess: auditedRule('operator'),
+  snapshot: auditedRule('operator'),
+  // The backup contains all peers.
+  saveSnapshot: auditedRule('operator'),
+  drain: auditedRule('operator'),
+  transferLeadership: auditedRule('operator'),
+  // Returns the secret passkey.
+  getTicket: auditedRule('operator'),
+  addTicket: auditedRule('operator'),
+  revokeTicket: auditedRule('operator'),
+  rotateTicketKey: auditedRule('operator'),
+  addKey: auditedRule('operator'),
+  revokeKey: auditedRule('operator'),
 
-  promoteMembers: changes('admin'),
-  demoteMembers: changes('admin'),
-  removeMember: changes('admin'),
-  restoreSwarms: changes('admin'),
-  injectFault: changes('admin'),
-  stop: changes('admin'),
-  start: changes('admin'),
-  changeConfiguration: changes('admin'),
-  listTokens: looks('admin'),
-  addToken: changes('admin'),
-  revokeToken: changes('admin'),
+  promoteMembers: auditedRule('admin'),
+  demoteMembers: auditedRule('admin'),
+  removeMember: auditedRule('admin'),
+  restoreSwarms: auditedRule('admin'),
+  injectFault: auditedRule('admin'),
+  stop: auditedRule('admin'),
+  start: auditedRule('admin'),
+  changeConfiguration: auditedRule('admin'),
+  listTokens: unaudited('admin'),
+  addToken: auditedRule('admin'),
+  revokeToken: auditedRule('admin'),
 }
 
-export const mayAs = (role: Role, needed: Role): boolean => ROLES.indexOf(role) >= ROLES.indexOf(needed)
+export const hasRole = (role: Role, needed: Role): boolean => ROLES.indexOf(role) >= ROLES.indexOf(needed)
 
-/** Why this caller may not make that call, and which role it needs; null: it may. */
+/** Returns a PermissionDenied error that names the required role, or null if the caller may make the call. */
 export function refusalOf({ name, role }: Caller, method: DescMethod): ConnectError | null {
   const needed = ruleOf(method)?.role
-  if (needed !== undefined && mayAs(role, needed)) return null
+  if (needed !== undefined && hasRole(role, needed)) return null
   return new ConnectError(
     `${method.name} needs the role ${needed ?? 'admin'}, and the token "${name}" has the role ${role}`,
     Code.PermissionDenied,
   )
 }
 
-/** Undefined: the table does not know the call, and nobody may make it. */
+/** Returns the method's rule, or undefined if it is not in the table. */
 export const ruleOf = ({ localName }: DescMethod): Rule | undefined =>
   (CALLS as Readonly<Record<string, Rule | undefined>>)[localName]

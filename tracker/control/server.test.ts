@@ -1,4 +1,4 @@
-// The control port among strangers: whoever has the token gets in, whatever others do there.
+// Tests that unauthenticated connections cannot lock out a client with a valid token.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -11,8 +11,8 @@ import { clusterClient } from '../ctl/client.ts'
 import { clusterRoutes } from './cluster.ts'
 import { startControlServer } from './server.ts'
 import { Tokens } from './tokens.ts'
-import { RUNS } from './world.case.ts'
-import { WRONG_AT_ONCE } from './wrong-tokens.ts'
+import { RUNNING_STUBS } from './world.case.ts'
+import { INVALID_TOKEN_BURST } from './wrong-tokens.ts'
 
 const TOKEN = 'a-token-of-the-owner'
 
@@ -30,7 +30,7 @@ async function world(t: TestContext) {
       awaits: () => '',
       drain: async () => '',
       stop: () => {},
-      ...RUNS,
+      ...RUNNING_STUBS,
     }),
     live: () => ({ ok: true, reason: '' }),
   })
@@ -40,13 +40,18 @@ async function world(t: TestContext) {
   return { server, port, tokens, owner }
 }
 
-/** Connections that stay open, each with these bytes written and no more. */
-async function crowd(t: TestContext, port: number, most: number, bytes: string): Promise<Socket[]> {
+/** Opens `count` connections that each write `bytes` and then stay open. */
+async function openConnections(
+  t: TestContext,
+  port: number,
+  count: number,
+  bytes: string,
+): Promise<Socket[]> {
   const sockets: Socket[] = []
   t.after(() => {
     for (const socket of sockets) socket.destroy()
   })
-  for (let i = 0; i < most; i++) {
+  for (let i = 0; i < count; i++) {
     const socket = connect(port, '127.0.0.1')
     socket.on('error', () => {})
     sockets.push(socket)
@@ -56,26 +61,26 @@ async function crowd(t: TestContext, port: number, most: number, bytes: string):
   return sockets
 }
 
-const asks = 'POST /skep.cluster.v1.Cluster/Status HTTP/1.1\r\nhost: 127.0.0.1\r\n'
+const requestHead = 'POST /skep.cluster.v1.Cluster/Status HTTP/1.1\r\nhost: 127.0.0.1\r\n'
 
 for (const [what, bytes] of [
-  ['unfinished headers', asks],
-  ['unfinished bodies without the token', `${asks}content-length: 100\r\n\r\n{`],
+  ['unfinished headers', requestHead],
+  ['unfinished bodies without the token', `${requestHead}content-length: 100\r\n\r\n{`],
   ['nothing at all', ''],
   ['the beginning of HTTP/2', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'],
 ] as const)
-  test(`200 connections with ${what} do not keep the owner of the token out`, async (t) => {
+  test(`200 connections with ${what} do not lock out an authenticated client`, async (t) => {
     const { port, owner, server } = await world(t)
-    await crowd(t, port, 200, bytes)
+    await openConnections(t, port, 200, bytes)
     assert.equal((await owner.status({}, { timeoutMs: 5000 })).name, 'r0')
     if (!bytes.endsWith('{')) assert.ok(server.counts.strangersCrowded >= 200 - 64)
   })
 
-test('requests that their owner left unfinished do not keep the next one out', async (t) => {
+test('a client is told when all authenticated slots are busy, and gets in once one is free', async (t) => {
   const { port, owner } = await world(t)
-  const unfinished = `${asks}authorization: Bearer ${TOKEN}\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{`
-  const held = await crowd(t, port, 64, unfinished)
-  // All places of those who have the token are taken: that is said at once, not left to a time-out.
+  const unfinished = `${requestHead}authorization: Bearer ${TOKEN}\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{`
+  const held = await openConnections(t, port, 64, unfinished)
+  // All authenticated slots are in use, so the request fails immediately instead of timing out.
   await assert.rejects(owner.status({}, { timeoutMs: 5000 }), /64 connections with the token are open/)
   held[0]!.destroy()
   for (;;)
@@ -87,7 +92,7 @@ test('requests that their owner left unfinished do not keep the next one out', a
     }
 })
 
-function ask(port: number, token: string, body = '{}') {
+function postStatus(port: number, token: string, body = '{}') {
   return new Promise<{ status: number; text: string; again: string | undefined }>((resolve, reject) => {
     const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
     const path = '/skep.cluster.v1.Cluster/Status'
@@ -105,28 +110,29 @@ function ask(port: number, token: string, body = '{}') {
   })
 }
 
-test('wrong tokens are counted and soon refused as such; the right one from the same address is not', async (t) => {
+test('invalid tokens are counted and rate-limited, while a valid token from the same address works', async (t) => {
   const { port, owner, server } = await world(t)
-  for (let i = 0; i < WRONG_AT_ONCE; i++) assert.equal((await ask(port, `wrong-${i}`)).status, 401)
-  const { status, text, again } = await ask(port, 'wrong-again')
+  for (let i = 0; i < INVALID_TOKEN_BURST; i++)
+    assert.equal((await postStatus(port, `wrong-${i}`)).status, 401)
+  const { status, text, again } = await postStatus(port, 'wrong-again')
   assert.equal(status, 429)
   assert.match(text, /too many wrong tokens from 127\.0\.0\.1/)
   assert.ok(Number(again) >= 1)
   assert.equal((await owner.status({})).name, 'r0')
-  assert.equal((await ask(port, TOKEN)).status, 200)
-  assert.equal(server.counts.wrongTokens, WRONG_AT_ONCE + 1)
+  assert.equal((await postStatus(port, TOKEN)).status, 200)
+  assert.equal(server.counts.wrongTokens, INVALID_TOKEN_BURST + 1)
   assert.equal(server.counts.wrongTokensLimited, 1)
   assert.match(server.warnings().join(), /^127\.0\.0\.1 asked the control API with wrong tokens 21 times/)
 })
 
-test('who sends a long request with a wrong token reads the answer, and not a reset', async (t) => {
+test('a large request with an invalid token gets a response, not a connection reset', async (t) => {
   const { port } = await world(t)
-  const { status, text } = await ask(port, 'wrong', `{"x":"${'y'.repeat(4 * 1024 * 1024)}"}`)
+  const { status, text } = await postStatus(port, 'wrong', `{"x":"${'y'.repeat(4 * 1024 * 1024)}"}`)
   assert.equal(status, 401)
   assert.match(text, /wrong token/)
 })
 
-test('HTTP/2 without the token is answered and closed', async (t) => {
+test('an HTTP/2 session with an invalid token gets 401 and is closed', async (t) => {
   const { port } = await world(t)
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const stream = session.request({ ':method': 'POST', ':path': '/x', authorization: 'Bearer wrong' })
@@ -137,7 +143,7 @@ test('HTTP/2 without the token is answered and closed', async (t) => {
   await once(session, 'close')
 })
 
-test('what a token has opened ends when its key is taken away', async (t) => {
+test('open streams end when the key of their token is removed', async (t) => {
   const { owner, tokens } = await world(t)
   const watched = (async () => {
     for await (const { status } of owner.watch({ periodMs: 100 }))

@@ -1,8 +1,9 @@
-// The control API's port: HTTP/1.1 and HTTP/2 without TLS on one port, told apart by their first bytes.
-// Connections that have not shown the token are few and short-lived (strangers.ts), so that whoever has it
-// always finds room; those that have shown it have places of their own. Refuses: whoever has no token
-// (guard.ts) or one whose role does not allow the call (roles.ts), large bodies, requests that do not end,
-// and connections that a token opened that counts no more. The one door to connect-node.
+// The control API server. It serves HTTP/1.1 and HTTP/2, with or without TLS, on one port and detects the
+// protocol from the first bytes. Unauthenticated connections are limited in number and lifetime
+// (strangers.ts) and authenticated ones have their own slots, so a client with a token can always connect.
+//
+// Requests need a valid token (guard.ts) with a sufficient role (roles.ts). Body size and duration are
+// limited, and a connection with a request in progress is closed when its token is revoked.
 
 import { createServer as createHttp1, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createHttp2, type Http2ServerRequest, type Http2ServerResponse } from 'node:http2'
@@ -14,51 +15,47 @@ import { connectNodeAdapter } from '@connectrpc/connect-node'
 import type { Certificate } from '@skep/cli/certificates.ts'
 import { Securing, TLS_FIRST } from '@skep/cli/securing.ts'
 import { RELAYED_HEADER } from '@skep/wire/relaying.ts'
-import { KnownNetworks, Strangers } from '../replica/transport/strangers.ts'
+import { HandshakeLimiter, KnownNetworks } from '../replica/transport/strangers.ts'
 import { monotonicMs } from '../threads/state.ts'
 import { Sweeper } from '../threads/sweeper.ts'
-import { ASKER, type Asker, type Audited, admitting, auditing } from './audit.ts'
-import { judge, type Refusal } from './guard.ts'
-import type { Shown, Tokens } from './tokens.ts'
+import { type AuditRecord, auditing, authorizing, CALLER_KEY, type CallerInfo } from './audit.ts'
+import { authenticate, type Refusal } from './guard.ts'
+import type { PresentedToken, Tokens } from './tokens.ts'
 import { WrongTokens } from './wrong-tokens.ts'
 
-/** Before the token: from the connection to the last header, and how many there may be. */
-const STRANGERS = { most: 64, mostOfNetwork: 32, forMs: 10_000 }
-/** Open connections that have shown the token. */
-const PROVEN_MOST = 64
-/** Largest request: a list of 131,072 info_hashes is 3 MiB. */
-const REQUEST_MOST_BYTES = 8 * 1024 * 1024
-/**
- * From the last header of a request to its last byte; of a table that comes, between two looks whether it
- * does.
- */
+/** Limits for unauthenticated connections: total, per network, and time until the headers are complete. */
+const UNAUTHENTICATED_LIMITS = { most: 64, mostOfNetwork: 32, forMs: 10_000 }
+/** Maximum number of authenticated connections. */
+const MAX_AUTHENTICATED = 64
+/** Maximum request size. A list of 131,072 info hashes takes 3 MiB. */
+const MAX_REQUEST_BYTES = 8 * 1024 * 1024
+/** Timeout for receiving a request body. For a streamed restore, it is an idle timeout instead. */
 const BODY_MS = 60_000
-const TABLE = '/skep.cluster.v1.Cluster/RestoreSwarms'
-const TICKET_METRICS_PATH = '/metrics/tickets'
-/** Between two requests, the headers of the next one included. */
+const RESTORE_PATH = '/skep.cluster.v1.Cluster/RestoreSwarms'
+const PASSKEY_METRICS_PATH = '/metrics/tickets'
+/** Idle timeout between requests, including the next request's headers. */
 const IDLE_MS = 60_000
 const LOOPBACK = /^(::ffff:)?127\.|^::1$/
-/** Between two looks whether the tokens that opened connections still count. */
-const TOKENS_MS = 100
+/** Interval at which the tokens of open connections are revalidated. */
+const TOKEN_RECHECK_MS = 100
 
 export type ControlServerOptions = {
   readonly controlHost: string
   readonly controlPort: number
-  /** Asked at each request: tokens are revoked, and keys replaced, while this runs. */
+  /** Consulted on every request, because tokens can be revoked and keys rotated at runtime. */
   readonly tokens: Pick<Tokens, 'shown' | 'counts'>
-  /** Told of each change that somebody asked for. */
-  readonly audit: (audited: Audited) => void
-  /** Names under which others reach it, beside that of the machine. */
+  /** Called with each audit record. */
+  readonly audit: (audited: AuditRecord) => void
+  /** Allowed host names, in addition to the machine's own. */
   readonly names?: readonly string[]
   readonly routes: (router: ConnectRouter) => void
   /**
-   * Spoken beside plain HTTP, or alone: `required` takes that from this machine only, where nobody else reads
-   * it. Null: none is spoken.
+   * TLS settings, or null for plaintext only. In `required` mode, plaintext is accepted only from loopback.
    */
   readonly tls?: ControlTls | null
-  /** Asked by GET /health, which needs no token. */
+  /** Liveness check for GET /health, which needs no token. */
   readonly live: () => { readonly ok: boolean; readonly reason: string }
-  /** Asked by GET /metrics/tickets, which any token opens. */
+  /** Produces the body of GET /metrics/tickets, which accepts a token of any role. */
   readonly ticketMetrics?: () => AsyncIterable<string>
 }
 
@@ -67,7 +64,7 @@ export type ControlTls = {
   readonly certificate: { readonly value: Certificate }
 }
 
-/** What the port counts since start, with what each means. */
+/** The server's counters and their help texts. */
 export const CONTROL_COUNTERS = {
   strangersCrowded: 'Connections that had not shown the token and gave way to newer ones',
   strangersLate: 'Connections that did not show the token in time',
@@ -87,7 +84,7 @@ export const controlCounts = (): ControlCounts => ({
 export type ControlServer = {
   readonly port: number
   readonly counts: Readonly<ControlCounts>
-  /** For people. */
+  /** Returns human-readable warnings. */
   warnings(): string[]
   stop(): Promise<void>
 }
@@ -95,31 +92,31 @@ export type ControlServer = {
 type Request = IncomingMessage | Http2ServerRequest
 type Response = ServerResponse | Http2ServerResponse
 
-type Answer = {
+type DirectResponse = {
   readonly status: number
-  /** A text as it is, or JSON. */
+  /** A string is sent as is, and an object as JSON. */
   readonly body: object | string
   readonly headers?: Readonly<Record<string, string>>
-  /** It is held back for so long, milliseconds. */
+  /** Delay before sending the response. */
   readonly afterMs?: number
 }
 
-/** One connection. */
-type Visitor = {
+/** State of one connection. */
+type Connection = {
   readonly socket: Socket
   readonly address: string
-  /** Those it has shown, by digest; none yet: a stranger. */
-  readonly shown: Map<string, Shown>
-  /** It speaks TLS. */
+  /** Valid tokens presented on this connection, by hash. Empty while it is unauthenticated. */
+  readonly shown: Map<string, PresentedToken>
+  /** True if the connection uses TLS. */
   secure: boolean
   requests: number
   idle: NodeJS.Timeout | undefined
 }
 
-/** Rejects with the error of `listen` (EADDRINUSE and others). */
+/** Starts the server. Rejects with the error of `listen`, such as EADDRINUSE. */
 export async function startControlServer(options: ControlServerOptions): Promise<ControlServer> {
-  const entrance = new Entrance(options)
-  const { server } = entrance
+  const listener = new ControlListener(options)
+  const { server } = listener
   await new Promise<void>((resolve, reject) => {
     server.once('error', reject)
     server.listen(options.controlPort, options.controlHost, () => {
@@ -129,27 +126,27 @@ export async function startControlServer(options: ControlServerOptions): Promise
   })
   return {
     port: (server.address() as AddressInfo).port,
-    counts: entrance.counts,
-    warnings: () => entrance.wrong.warnings(),
-    stop: () => entrance.stop(),
+    counts: listener.counts,
+    warnings: () => listener.wrong.warnings(),
+    stop: () => listener.stop(),
   }
 }
 
-class Entrance {
+class ControlListener {
   readonly counts = controlCounts()
   readonly wrong = new WrongTokens(monotonicMs)
-  readonly server = createServer((socket) => this.came(socket))
+  readonly server = createServer((socket) => this.onConnection(socket))
   private readonly options: ControlServerOptions
   private readonly names: readonly string[]
   private readonly securing: Securing | null
   private readonly calls: ReturnType<typeof connectNodeAdapter>
-  private readonly visitors = new Map<object, Visitor>()
-  /** Who asks, by request. */
-  private readonly askers = new WeakMap<object, Asker>()
-  private readonly proven = new Set<Visitor>()
-  private readonly known = new KnownNetworks(PROVEN_MOST)
-  private readonly strangers = new Strangers<Visitor>(
-    STRANGERS,
+  private readonly connections = new Map<object, Connection>()
+  /** The authenticated caller of each request. */
+  private readonly callers = new WeakMap<object, CallerInfo>()
+  private readonly authenticated = new Set<Connection>()
+  private readonly known = new KnownNetworks(MAX_AUTHENTICATED)
+  private readonly unauthenticated = new HandshakeLimiter<Connection>(
+    UNAUTHENTICATED_LIMITS,
     ({ socket }, why) => {
       this.counts[why === 'late' ? 'strangersLate' : 'strangersCrowded']++
       socket.destroy()
@@ -157,12 +154,12 @@ class Entrance {
     (network) => this.known.has(network),
   )
   private readonly http1 = createHttp1((request, response) =>
-    this.asked(this.visitors.get(request.socket), request, response),
+    this.onRequest(this.connections.get(request.socket), request, response),
   )
   private readonly http2 = createHttp2({ settings: { maxConcurrentStreams: 64 } }, (request, response) =>
-    this.asked(this.visitors.get(request.stream.session!), request, response),
+    this.onRequest(this.connections.get(request.stream.session!), request, response),
   )
-  private readonly looking = new Sweeper(TOKENS_MS, () => this.look())
+  private readonly tokenSweeper = new Sweeper(TOKEN_RECHECK_MS, () => this.recheckTokens())
 
   constructor(options: ControlServerOptions) {
     this.options = options
@@ -170,26 +167,26 @@ class Entrance {
     this.names = [hostname(), options.controlHost, ...(options.names ?? [])]
     this.calls = connectNodeAdapter({
       routes: options.routes,
-      readMaxBytes: REQUEST_MOST_BYTES,
+      readMaxBytes: MAX_REQUEST_BYTES,
       grpcWeb: true,
-      contextValues: (request) => createContextValues().set(ASKER, this.askers.get(request)!),
-      // Before a body is read.
-      requestGate: admitting(options.audit),
+      contextValues: (request) => createContextValues().set(CALLER_KEY, this.callers.get(request)!),
+      // Authorize before the body is read.
+      requestGate: authorizing(options.audit),
       interceptors: [auditing(options.audit)],
     })
   }
 
   stop(): Promise<void> {
-    this.looking.stop()
+    this.tokenSweeper.stop()
     return new Promise((resolve) => {
       this.server.close(() => resolve())
-      for (const { socket } of this.visitors.values()) socket.destroy()
+      for (const { socket } of this.connections.values()) socket.destroy()
     })
   }
 
-  private came(socket: Socket): void {
+  private onConnection(socket: Socket): void {
     const address = socket.remoteAddress ?? ''
-    const visitor: Visitor = {
+    const connection: Connection = {
       socket,
       address,
       secure: false,
@@ -197,75 +194,80 @@ class Entrance {
       requests: 0,
       idle: undefined,
     }
-    this.visitors.set(socket, visitor)
+    this.connections.set(socket, connection)
     socket.once('close', () => {
-      clearTimeout(visitor.idle)
-      this.strangers.left(visitor)
-      this.proven.delete(visitor)
-      this.visitors.delete(socket)
+      clearTimeout(connection.idle)
+      this.unauthenticated.left(connection)
+      this.authenticated.delete(connection)
+      this.connections.delete(socket)
     })
     socket.on('error', () => socket.destroy())
-    this.strangers.came(visitor, address)
+    this.unauthenticated.came(connection, address)
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
       if (first === null) return socket.destroy()
-      if (this.securing === null || first[0] !== TLS_FIRST) this.hear(visitor, socket, first)
+      if (this.securing === null || first[0] !== TLS_FIRST) this.dispatch(connection, socket, first)
       else
-        this.securing.accept(socket, first, (secured) => secured !== null && this.secured(visitor, secured))
+        this.securing.accept(
+          socket,
+          first,
+          (secured) => secured !== null && this.secured(connection, secured),
+        )
     })
   }
 
-  private secured(visitor: Visitor, socket: Socket): void {
-    visitor.secure = true
-    this.visitors.set(socket, visitor)
-    socket.once('close', () => this.visitors.delete(socket))
+  private secured(connection: Connection, socket: Socket): void {
+    connection.secure = true
+    this.connections.set(socket, connection)
+    socket.once('close', () => this.connections.delete(socket))
     socket.on('error', () => socket.destroy())
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
       if (first === null) socket.destroy()
-      else this.hear(visitor, socket, first)
+      else this.dispatch(connection, socket, first)
     })
   }
 
-  /** Its first bytes, without TLS. */
-  private hear(visitor: Visitor, socket: Socket, first: Buffer): void {
-    // "PRI * HTTP/2.0" begins every HTTP/2 connection (RFC 9113, 3.4); no HTTP/1.1 method does.
+  /** Hands the socket to the HTTP/1.1 or HTTP/2 server, based on its first plaintext bytes. */
+  private dispatch(connection: Connection, socket: Socket, first: Buffer): void {
+    // Every HTTP/2 connection starts with "PRI * HTTP/2.0" (RFC 9113, section 3.4), and PRI is not an
+    // HTTP/1.1 method.
     const is2 = first.subarray(0, 3).toString('latin1') === 'PRI'
     if (is2)
       this.http2.once('session', (session) => {
-        this.visitors.set(session, visitor)
-        session.once('close', () => this.visitors.delete(session))
+        this.connections.set(session, connection)
+        session.once('close', () => this.connections.delete(session))
       })
     const http = is2 ? this.http2 : this.http1
     socket.unshift(first)
     http.emit('connection', socket)
   }
 
-  /** The headers of a request are there. */
-  private asked(visitor: Visitor | undefined, request: Request, response: Response): void {
-    if (visitor === undefined) {
+  /** Handles a request once its headers have arrived. */
+  private onRequest(connection: Connection | undefined, request: Request, response: Response): void {
+    if (connection === undefined) {
       request.destroy()
       return
     }
-    const said = this.judge(visitor, request)
-    if (said !== null) {
-      if (said.afterMs === undefined) this.answer(visitor, request, response, said)
-      else setTimeout(() => this.answer(visitor, request, response, said), said.afterMs)
+    const direct = this.check(connection, request)
+    if (direct !== null) {
+      if (direct.afterMs === undefined) this.respond(connection, request, response, direct)
+      else setTimeout(() => this.respond(connection, request, response, direct), direct.afterMs)
       return
     }
-    this.follow(visitor, request, response)
-    if (request.url === TICKET_METRICS_PATH && request.method === 'GET') {
+    this.enforceTimeouts(connection, request, response)
+    if (request.url === PASSKEY_METRICS_PATH && request.method === 'GET') {
       const headers = { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }
       ;(response as ServerResponse).writeHead(200, { ...headers, 'cache-control': 'no-store' })
       request.resume()
-      // Who goes away in the middle has what it wanted.
+      // Ignore errors from a client that disconnects early.
       pipeline(this.options.ticketMetrics?.() ?? [], response as ServerResponse, () => undefined)
     } else this.calls(request as IncomingMessage, response as ServerResponse)
   }
 
-  /** Null: it is let through to the calls. */
-  private judge(visitor: Visitor, request: Request): Answer | null {
-    if (this.options.tls?.mode === 'required' && !visitor.secure && !LOOPBACK.test(visitor.address)) {
+  /** Checks a request. Returns the response to send directly, or null if the request may proceed. */
+  private check(connection: Connection, request: Request): DirectResponse | null {
+    if (this.options.tls?.mode === 'required' && !connection.secure && !LOOPBACK.test(connection.address)) {
       const message = 'only TLS is spoken here: ask by https (--tls required)'
       return { status: 403, body: { code: 'permission_denied', message } }
     }
@@ -274,29 +276,29 @@ class Entrance {
     const { authorization, origin } = request.headers
     const host = (request.headers[':authority'] as string | undefined) ?? request.headers.host
     const headers = { authorization, origin: origin as string | undefined, host }
-    const judged = judge(headers, (token) => this.options.tokens.shown(token), this.names, open)
-    if (judged.kind === 'refused') return this.refuse(visitor, judged)
-    if (judged.kind === 'open') {
+    const result = authenticate(headers, (token) => this.options.tokens.shown(token), this.names, open)
+    if (result.kind === 'refused') return this.refuse(connection, result)
+    if (result.kind === 'open') {
       const { ok, reason } = this.options.live()
       return { status: ok ? 200 : 503, body: { status: ok ? 'ok' : reason } }
     }
-    if (this.prove(visitor, judged.shown)) {
+    if (this.markAuthenticated(connection, result.shown)) {
       const from = String(request.headers[RELAYED_HEADER] ?? '')
-      const address = isIP(from) === 0 ? visitor.address : `${from} by ${visitor.address}`
-      this.askers.set(request, { caller: judged.shown.caller, address })
+      const address = isIP(from) === 0 ? connection.address : `${from} by ${connection.address}`
+      this.callers.set(request, { caller: result.shown.caller, address })
       return null
     }
-    const message = `${PROVEN_MOST} connections with the token are open, which is the most: close some`
+    const message = `${MAX_AUTHENTICATED} connections with the token are open, which is the most: close some`
     return { status: 503, body: { code: 'unavailable', message } }
   }
 
-  private refuse(visitor: Visitor, { status, code, message, wrongToken }: Refusal): Answer {
+  private refuse(connection: Connection, { status, code, message, wrongToken }: Refusal): DirectResponse {
     if (!wrongToken) return { status, body: { code, message } }
     this.counts.wrongTokens++
-    const { seconds, holdMs } = this.wrong.another(visitor.address)
+    const { seconds, holdMs } = this.wrong.another(connection.address)
     if (seconds === 0) return { status, body: { code, message } }
     this.counts.wrongTokensLimited++
-    const more = `too many wrong tokens from ${visitor.address}: show the right one, or wait ${seconds} s`
+    const more = `too many wrong tokens from ${connection.address}: show the right one, or wait ${seconds} s`
     return {
       status: 429,
       body: { code: 'resource_exhausted', message: more },
@@ -305,51 +307,60 @@ class Entrance {
     }
   }
 
-  /** False: there is no place for it. */
-  private prove(visitor: Visitor, shown: Shown): boolean {
-    this.known.proved(visitor.address)
-    if (visitor.shown.size === 0 && this.proven.size >= PROVEN_MOST) {
-      const idle = [...this.proven].find((each) => each.requests === 0)
+  /**
+   * Marks a connection as authenticated, evicting an idle one if necessary. Returns false if no slot is free.
+   */
+  private markAuthenticated(connection: Connection, shown: PresentedToken): boolean {
+    this.known.proved(connection.address)
+    if (connection.shown.size === 0 && this.authenticated.size >= MAX_AUTHENTICATED) {
+      const idle = [...this.authenticated].find((each) => each.requests === 0)
       if (idle === undefined) return false
-      this.proven.delete(idle)
+      this.authenticated.delete(idle)
       idle.socket.destroy()
     }
-    visitor.shown.set(Buffer.from(shown.digest).toString('base64'), shown)
-    this.strangers.left(visitor)
-    this.looking.wake()
-    this.proven.add(visitor)
+    connection.shown.set(Buffer.from(shown.digest).toString('base64'), shown)
+    this.unauthenticated.left(connection)
+    this.tokenSweeper.wake()
+    this.authenticated.add(connection)
     return true
   }
 
-  /** A request comes to its end in time, and the next one begins in time. */
-  private follow(visitor: Visitor, request: Request, response: Response): void {
-    const { socket } = visitor
-    clearTimeout(visitor.idle)
-    visitor.requests++
-    const body = request.url === TABLE ? whileItComes(socket) : setTimeout(() => socket.destroy(), BODY_MS)
+  /** Enforces the body timeout for a request and the idle timeout after it. */
+  private enforceTimeouts(connection: Connection, request: Request, response: Response): void {
+    const { socket } = connection
+    clearTimeout(connection.idle)
+    connection.requests++
+    const body =
+      request.url === RESTORE_PATH ? idleTimeout(socket) : setTimeout(() => socket.destroy(), BODY_MS)
     request.once('end', () => clearTimeout(body))
     request.once('close', () => clearTimeout(body))
     response.once('close', () => {
       clearTimeout(body)
-      if (--visitor.requests === 0) visitor.idle = setTimeout(() => socket.destroy(), IDLE_MS)
-      visitor.idle?.unref()
+      if (--connection.requests === 0) connection.idle = setTimeout(() => socket.destroy(), IDLE_MS)
+      connection.idle?.unref()
     })
   }
 
   /**
-   * Whoever is answered here asks once a connection. What it still sends is read, so that it sees the answer,
-   * for as long as strangers may take.
+   * Sends a direct response, and closes the connection if it is unauthenticated. The rest of the request is
+   * drained, within the limit for unauthenticated connections, so that the client sees the response instead
+   * of a reset.
    */
-  private answer(visitor: Visitor, request: Request, response: Response, said: Answer): void {
-    const { status } = said
-    const body = typeof said.body === 'string' ? said.body : `${JSON.stringify(said.body)}\n`
+  private respond(
+    connection: Connection,
+    request: Request,
+    response: Response,
+    direct: DirectResponse,
+  ): void {
+    const { status } = direct
+    const body = typeof direct.body === 'string' ? direct.body : `${JSON.stringify(direct.body)}\n`
     const headers = {
       'content-type': 'application/json',
       'cache-control': 'no-store',
       'content-length': Buffer.byteLength(body),
-      ...said.headers,
+      ...direct.headers,
     }
-    const once = visitor.shown.size === 0
+    const once = connection.shown.size === 0
     if (request.httpVersionMajor === 1) {
       const http1 = response as ServerResponse
       http1.writeHead(status, once ? { ...headers, connection: 'close' } : headers)
@@ -366,23 +377,23 @@ class Entrance {
   }
 
   /**
-   * Ends what was opened by a token that counts no more. A connection that asks nothing at the moment opens
-   * nothing, and its client may be about to ask with the next token.
+   * Closes busy connections whose token is no longer valid. Idle connections stay open, because their client
+   * may send its next request with a new token.
    */
-  private look(): boolean {
+  private recheckTokens(): boolean {
     const { tokens } = this.options
-    for (const { shown, socket, requests } of this.proven)
+    for (const { shown, socket, requests } of this.authenticated)
       for (const [digest, each] of shown)
         if (!tokens.counts(each)) {
           shown.delete(digest)
           if (requests > 0) socket.destroy()
         }
-    return this.proven.size > 0
+    return this.authenticated.size > 0
   }
 }
 
-/** Ends the connection once nothing has come for a while. */
-function whileItComes(socket: Socket): NodeJS.Timeout {
+/** Destroys the socket if no bytes arrive during one timeout interval. */
+function idleTimeout(socket: Socket): NodeJS.Timeout {
   let seen = socket.bytesRead
   return setInterval(() => {
     if (socket.bytesRead === seen) socket.destroy()

@@ -1,4 +1,5 @@
-// The replicated settings as the control API has them, and back: words are enumerations there.
+// Converts the replicated settings to and from control API messages, which use enums where the table uses
+// strings.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
@@ -11,28 +12,28 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Settings } from '../swarm/settings.ts'
 
-/** Settings that are one of a few words, as the API has them. */
-const WORDS = {
+/** API enum values for the settings that are strings internally. */
+const ENUM_VALUES = {
   allowPrivate: { auto: AllowPrivate.AUTO, on: AllowPrivate.ON, off: AllowPrivate.OFF },
   publish: { anyone: Publishers.ANYONE, token: Publishers.TOKEN, nobody: Publishers.NOBODY },
   tickets: { off: TicketMode.OFF, optional: TicketMode.OPTIONAL, required: TicketMode.REQUIRED },
 } as const
 
-/** The value of a setting as the API has it. */
-export const settingWord = (key: keyof Settings, value: unknown): unknown =>
+/** Returns a setting's value in its API representation. */
+export const settingApiValue = (key: keyof Settings, value: unknown): unknown =>
   key === 'allowPrivate' || key === 'publish' || key === 'tickets'
-    ? (WORDS[key] as Record<string, number>)[value as string]
+    ? (ENUM_VALUES[key] as Record<string, number>)[value as string]
     : value
 
 export const settingsMessage = (settings: Settings) =>
   ({
     ...settings,
-    allowPrivate: WORDS.allowPrivate[settings.allowPrivate],
-    publish: WORDS.publish[settings.publish],
-    tickets: WORDS.tickets[settings.tickets],
+    allowPrivate: ENUM_VALUES.allowPrivate[settings.allowPrivate],
+    publish: ENUM_VALUES.publish[settings.publish],
+    tickets: ENUM_VALUES.tickets[settings.tickets],
   }) satisfies MessageInitShape<typeof SettingsSchema>
 
-/** Throws ConnectError for a word that is none. */
+/** Returns the settings that a request changes. Throws `ConnectError` for an unknown enum value. */
 export function settingsChange({
   allowPrivate,
   publish,
@@ -46,16 +47,16 @@ export function settingsChange({
     ...(numwantDefault !== undefined && { numwantDefault }),
     ...(numwantMax !== undefined && { numwantMax }),
     ...(lsd !== undefined && { lsd }),
-    ...(allowPrivate !== undefined && { allowPrivate: wordOf('allowPrivate', allowPrivate) }),
-    ...(publish !== undefined && { publish: wordOf('publish', publish) }),
-    ...(tickets !== undefined && { tickets: wordOf('tickets', tickets) }),
+    ...(allowPrivate !== undefined && { allowPrivate: enumName('allowPrivate', allowPrivate) }),
+    ...(publish !== undefined && { publish: enumName('publish', publish) }),
+    ...(tickets !== undefined && { tickets: enumName('tickets', tickets) }),
   }
 }
 
-/** Throws what the API does not have. */
-function wordOf<K extends keyof typeof WORDS>(key: K, value: number): Settings[K] {
-  const named = Object.entries(WORDS[key]).find(([, each]) => each === value)?.[0]
+/** Returns the string for an enum value. Throws `ConnectError` if it is unknown. */
+function enumName<K extends keyof typeof ENUM_VALUES>(key: K, value: number): Settings[K] {
+  const named = Object.entries(ENUM_VALUES[key]).find(([, each]) => each === value)?.[0]
   if (named !== undefined) return named as Settings[K]
-  const words = Object.keys(WORDS[key]).join(', ')
-  throw new ConnectError(`${key} must be one of ${words}`, Code.InvalidArgument)
+  const allowed = Object.keys(ENUM_VALUES[key]).join(', ')
+  throw new ConnectError(`${key} must be one of ${allowed}`, Code.InvalidArgument)
 }

@@ -1,6 +1,5 @@
-// What came by each ticket, for Prometheus: asked of the control API with a token, since names of people are
-// nobody's business, and apart from /metrics, since each ticket is a series of its own. Refuses: to be part
-// of what everybody sees.
+// Per-passkey Prometheus metrics. They are served by the control API and need a token, because passkey names
+// may identify people. They are separate from /metrics because each passkey adds its own series.
 
 import { setImmediate } from 'node:timers/promises'
 import type { Credential, CredentialPage } from '../swarm/credentials.ts'
@@ -9,11 +8,11 @@ type Series = {
   readonly name: string
   readonly kind: 'gauge' | 'counter'
   readonly help: string
-  readonly read: (ticket: Credential) => number
+  readonly read: (passkey: Credential) => number
 }
 
 /** docs/reference/metrics.md has the same. */
-export const TICKET_METRICS: readonly Series[] = [
+export const PASSKEY_METRICS: readonly Series[] = [
   {
     ...{ name: 'skep_ticket_uploaded_bytes_total', kind: 'counter' },
     ...{ help: 'Bytes that its clients say they gave', read: (t) => t.uploadedBytes },
@@ -30,16 +29,16 @@ export const TICKET_METRICS: readonly Series[] = [
 ]
 
 /**
- * Prometheus' text format, version 0.0.4, in parts: others are served between them. `page`: tickets from a
- * slot on.
+ * Yields the metrics in Prometheus text format 0.0.4, returning to the event loop between pages. `page`
+ * returns the passkeys from a slot onward.
  */
 export async function* ticketMetrics(page: (slot: number) => CredentialPage): AsyncGenerator<string> {
-  for (const { name, help, kind, read } of TICKET_METRICS) {
+  for (const { name, help, kind, read } of PASSKEY_METRICS) {
     yield `# HELP ${name} ${help}\n# TYPE ${name} ${kind}\n`
     let slot = 0
     do {
       const { found, next } = page(slot)
-      yield found.map((ticket) => `${name}{ticket="${escaped(ticket.name)}"} ${read(ticket)}\n`).join('')
+      yield found.map((passkey) => `${name}{ticket="${escaped(passkey.name)}"} ${read(passkey)}\n`).join('')
       slot = next
       await setImmediate()
     } while (slot !== 0)

@@ -1,66 +1,68 @@
-// Whose a token is: one that is made from the network key, the root, or one that was made by an admin and is
-// kept as a hash in the cluster's table. Refuses: to know tokens themselves, and revoked or expired ones.
+// Resolves a bearer token to a caller. Root tokens are derived from the network key. Other tokens are issued
+// by an admin and stored in the cluster's table. Only hashes are kept, and revoked or expired tokens are
+// rejected.
 
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { Caller, Role } from './roles.ts'
 
-/** What the cluster keeps of a token. */
-export type KeptToken = {
+/** The stored attributes of an issued token. */
+export type StoredToken = {
   readonly name: string
   readonly role: Role
-  /** Unix time, seconds; 0: never. */
+  /** Expiry in Unix seconds, or 0 for never. */
   readonly expirySeconds: number
 }
 
-/** A token that was shown, as far as it is remembered. */
-export type Shown = { readonly caller: Caller; readonly digest: Uint8Array }
+/** A valid token that a client presented: its caller and its hash. */
+export type PresentedToken = { readonly caller: Caller; readonly digest: Uint8Array }
 
-/** Of the tokens of the network key: no other token may have it. */
+/** Reserved name of the tokens derived from the network key. */
 export const ROOT = 'root'
 
-/** SHA-256: all that is kept of a token. */
+/** Returns a token's SHA-256 hash. */
 export const digestOf = (token: string): Uint8Array => createHash('sha256').update(token).digest()
 
-/** Is it one of them? All are looked at, and each as long, whichever fits. */
+/** True if `digest` is in `digests`. Compares against all of them in constant time. */
 export const isAmong = (digest: Uint8Array, digests: readonly Uint8Array[]): boolean =>
   digests.filter((each) => timingSafeEqual(each, digest)).length > 0
 
 export class Tokens {
   private root: readonly Uint8Array[] = []
-  private kept: (digest: Uint8Array) => KeptToken | null = () => null
+  private stored: (digest: Uint8Array) => StoredToken | null = () => null
   private readonly nowMs: () => number
 
-  /** `nowMs`: Unix time, by which tokens expire. */
+  /** `nowMs` returns the Unix time used for expiry. */
   constructor(nowMs: () => number = Date.now) {
     this.nowMs = nowMs
   }
 
-  /** Those of the network keys, as the keys change. */
+  /** Sets the tokens derived from the current network keys. */
   setRoot(tokens: readonly string[]): void {
     this.root = tokens.map(digestOf)
   }
 
-  /** Where the cluster's own are found, once there is a cluster. */
-  setKept(find: (digest: Uint8Array) => KeptToken | null): void {
-    this.kept = find
+  /** Sets the lookup for issued tokens, which is available once the replica has joined a cluster. */
+  setKept(find: (digest: Uint8Array) => StoredToken | null): void {
+    this.stored = find
   }
 
-  /** Null: it opens nothing. */
-  shown(token: string): Shown | null {
+  /** Authenticates a token. Returns null if it is not valid. */
+  shown(token: string): PresentedToken | null {
     const digest = digestOf(token)
     const caller = this.callerOf(digest)
     return caller === null ? null : { caller, digest }
   }
 
-  /** It opens what it did when it was shown. */
-  counts({ caller, digest }: Shown): boolean {
+  /** True if a previously presented token is still valid with the same role. */
+  counts({ caller, digest }: PresentedToken): boolean {
     return this.callerOf(digest)?.role === caller.role
   }
 
   private callerOf(digest: Uint8Array): Caller | null {
-    const kept = this.kept(digest)
+    const stored = this.stored(digest)
     if (isAmong(digest, this.root)) return { name: ROOT, role: 'admin' }
-    if (kept === null || (kept.expirySeconds !== 0 && kept.expirySeconds * 1000 <= this.nowMs())) return null
-    return { name: kept.name, role: kept.role }
+    if (stored === null || (stored.expirySeconds !== 0 && stored.expirySeconds * 1000 <= this.nowMs()))
+      return null
+    return { name: stored.name, role: stored.role }
   }
 }

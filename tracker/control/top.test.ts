@@ -1,4 +1,4 @@
-// What an admin needs in a flood, over a socket: who it is, and to deny their networks.
+// Tests the calls that an admin uses during a flood: finding the top clients and denying their networks.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,14 +7,17 @@ import { AccessList, AccessOperation, Fate } from '@skep/wire/proto/gen/skep/clu
 import { topTable } from '../ctl/top.ts'
 import { world } from './world.case.ts'
 
-test('who asks most is told by network', async (t) => {
-  const answer = await (await world(t)).root.top({})
-  const [{ name, perSecond, fate }] = answer.networks as [(typeof answer.networks)[0]]
+test('Top reports the busiest clients by network', async (t) => {
+  const response = await (await world(t)).root.top({})
+  const [{ name, perSecond, fate }] = response.networks as [(typeof response.networks)[0]]
   assert.deepEqual([name, perSecond, fate], ['192.0.2.0/24', 80, Fate.HELD])
-  assert.match(topTable(answer), /192\.0\.2\.0\/24 +80 +50\.0 % {2}held to a share\n\ntorrent.*\nnobody asks/)
+  assert.match(
+    topTable(response),
+    /192\.0\.2\.0\/24 +80 +50\.0 % {2}held to a share\n\ntorrent.*\nnobody asks/,
+  )
 })
 
-test('networks are denied as a list, each once', async (t) => {
+test('denied networks are normalized, deduplicated and removable', async (t) => {
   const { root } = await world(t)
   const bytes = (text: string) => new Uint8Array(parseNetwork(text)!)
   const list = AccessList.NETWORKS

@@ -1,10 +1,12 @@
-// What a client of the control API is told of a change that was not made: an error by which it can act.
+// Maps failed changes to Connect error codes.
 
 import { Code, ConnectError } from '@connectrpc/connect'
-import type { Undone } from './changes.ts'
+import type { ChangeFailure } from './changes.ts'
 
-/** Throws what is not done as the error a client can act on. */
-export function done<T extends { readonly kind: 'done' }>(changed: T | Undone): asserts changed is T {
+/** Throws a `ConnectError` with the matching code unless the change succeeded. */
+export function assertChanged<T extends { readonly kind: 'done' }>(
+  changed: T | ChangeFailure,
+): asserts changed is T {
   if (changed.kind === 'done') return
   const code = {
     invalid: Code.InvalidArgument,

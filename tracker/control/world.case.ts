@@ -1,22 +1,23 @@
-// A control API over a real table whose log is a function call: for tests of what is asked of it.
+// Test fixture: a control API over a real swarm table, with proposals applied directly instead of through
+// Raft.
 
 import type { TestContext } from 'node:test'
-import { HELD } from '../budget/talkers.ts'
+import { RATE_LIMITED } from '../budget/talkers.ts'
 import { clusterClient } from '../ctl/client.ts'
 import { Apply } from '../swarm/apply.ts'
-import { birthEntry } from '../swarm/entry.ts'
+import { bootstrapEntry } from '../swarm/entry.ts'
 import { allocate, limitsFor } from '../swarm/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/settings.ts'
 import { Store } from '../swarm/store.ts'
-import type { Audited } from './audit.ts'
+import type { AuditRecord } from './audit.ts'
 import { changesOf, type Propose } from './changes.ts'
 import { clusterRoutes, type StatusMessage } from './cluster.ts'
 import { startControlServer } from './server.ts'
 import { ticketMetrics } from './ticket-metrics.ts'
 import { Tokens } from './tokens.ts'
 
-/** It was never stopped. */
-export const RUNS = {
+/** Lifecycle stubs for a replica that is always running. */
+export const RUNNING_STUBS = {
   stopped: () => false,
   start: () => {},
   setup: { shown: () => [], change: () => '' },
@@ -27,7 +28,7 @@ export const ROOT = 'made-from-the-network-key'
 type World = {
   readonly level?: number
   readonly status?: StatusMessage
-  /** It leads, and the log takes changes. */
+  /** Whether the replica is the leader and accepts changes. Default true. */
   readonly leads?: boolean
 }
 
@@ -35,20 +36,26 @@ export async function world(t: TestContext, { level = 4, status = {}, leads = tr
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
   const log = new Apply(store, { part() {}, batch() {} })
-  const birth = { clusterId: 'c'.repeat(32), hashSeed: 5, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
-  log.apply(birthEntry({ ...birth, limits, settings: DEFAULT_SETTINGS, level }))
+  const bootstrap = { clusterId: 'c'.repeat(32), hashSeed: 5, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
+  log.apply(bootstrapEntry({ ...bootstrap, limits, settings: DEFAULT_SETTINGS, level }))
   const propose: Propose = async (entry) => {
     if (leads) log.apply(entry)
     return leads ? 'committed' : 'refused'
   }
   const changes = changesOf(store, propose, async () => (leads ? '' : 'ask r1'))
-  const audits: Audited[] = []
+  const audits: AuditRecord[] = []
   const tokens = new Tokens()
   tokens.setRoot([ROOT])
   tokens.setKept(changes.credentials.token)
-  const talker = { kind: 4, bytes: Uint8Array.of(192, 0, 2, 0), perSecond: 80, share: 0.5, fate: HELD }
+  const talker = {
+    kind: 4,
+    bytes: Uint8Array.of(192, 0, 2, 0),
+    perSecond: 80,
+    share: 0.5,
+    fate: RATE_LIMITED,
+  }
   const top = () => ({ networks: [talker], torrents: [], named: [] })
-  const born = {
+  const member = {
     top,
     notices: null as never,
     changes,
@@ -58,11 +65,11 @@ export async function world(t: TestContext, { level = 4, status = {}, leads = tr
   }
   const replica = {
     status: async () => status,
-    born: () => born,
+    born: () => member,
     awaits: () => '',
     drain: async () => '',
     stop() {},
-    ...RUNS,
+    ...RUNNING_STUBS,
   }
   const server = await startControlServer({
     ...{ controlHost: '127.0.0.1', controlPort: 0, tokens, routes: clusterRoutes(replica) },

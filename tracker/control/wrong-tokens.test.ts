@@ -1,14 +1,14 @@
-// Who shows wrong tokens waits longer with each, and nobody else does.
+// Tests the per-address rate limit on invalid tokens.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { WRONG_AT_ONCE, WrongTokens } from './wrong-tokens.ts'
+import { INVALID_TOKEN_BURST, WrongTokens } from './wrong-tokens.ts'
 
-test('the wait grows with each wrong token, ends by itself, and is one of its address alone', () => {
+test('the wait grows with each invalid token, decays over time and is per address', () => {
   let now = 0
   const wrong = new WrongTokens(() => now)
-  const waits = (most: number) => Array.from({ length: most }, () => wrong.another('192.0.2.1').seconds)
-  assert.deepEqual(new Set(waits(WRONG_AT_ONCE)), new Set([0]))
+  const waits = (count: number) => Array.from({ length: count }, () => wrong.another('192.0.2.1').seconds)
+  assert.deepEqual(new Set(waits(INVALID_TOKEN_BURST)), new Set([0]))
   assert.deepEqual(waits(4), [6, 12, 18, 24])
   assert.deepEqual(wrong.another('192.0.2.2'), { seconds: 0, holdMs: 0 })
   assert.equal(wrong.warnings().length, 1)
@@ -18,7 +18,7 @@ test('the wait grows with each wrong token, ends by itself, and is one of its ad
   assert.equal(wrong.another('192.0.2.1').seconds, 0)
 })
 
-test('neither the wait nor the time that an answer is held back grows without end', () => {
+test('the wait and the response delay are capped', () => {
   const wrong = new WrongTokens(() => 0)
   let last = wrong.another('2001:db8::1')
   for (let i = 0; i < 100_000; i++) last = wrong.another(`2001:db8::${(i % 9999) + 1}`)

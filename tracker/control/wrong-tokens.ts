@@ -1,63 +1,62 @@
-// How many wrong tokens an address may show. The right token is never held up, from whatever address it
-// comes: on loopback its owner cannot be told from a stranger. So this bounds what strangers cost, lets them
-// wait longer with each wrong one, and says who they are; what keeps them out is that a token has 256 bits.
-// Refuses: to grow with the addresses.
+// Rate-limits invalid tokens per address, with a token bucket and bounded memory. A valid token is never
+// delayed, because on loopback its owner shares an address with any attacker. The limit only bounds the cost
+// of failed attempts and identifies their source; security rests on tokens having 256 bits.
 
 import { networkOf } from '../replica/transport/strangers.ts'
 
-/** Answered as such without a pause, of one address: whoever changes keys tries each of eight. */
-export const WRONG_AT_ONCE = 20
-/** One more each, milliseconds; each that comes earlier adds as much to the wait. */
-const WRONG_EVERY_MS = 6000
-/** Longest wait that an address comes to, milliseconds. */
-const WAIT_MOST_MS = 3_600_000
-/** The answer to a wrong token beyond those is held back for this share of the wait, and at most so long. */
+/** Burst of invalid tokens allowed per address. During key rotation a client may try up to eight keys. */
+export const INVALID_TOKEN_BURST = 20
+/** Refill interval of the bucket. Each attempt beyond the limit adds this much to the wait. */
+const REFILL_MS = 6000
+/** Maximum wait for an address. */
+const MAX_WAIT_MS = 3_600_000
+/** Beyond the limit, the response is delayed by this fraction of the wait, up to the maximum. */
 const HOLD_SHARE = 1 / 60
-const HOLD_MOST_MS = 5000
-/** Addresses remembered; the one that was not wrong for longest goes first. */
-const ADDRESSES_MOST = 256
-/** An address is worth a warning for so long after its last wrong token, milliseconds. */
+const MAX_HOLD_MS = 5000
+/** Maximum number of tracked addresses. The least recently seen is evicted first. */
+const MAX_ADDRESSES = 256
+/** How long an address is reported in warnings after its last invalid token. */
 const WARN_MS = 60_000
 
-/** `room`: wrong tokens that it may still show; below 0 it owes some. */
-type Wrong = { room: number; count: number; atMs: number }
+/** Bucket state. `room` is the number of attempts left, and is negative beyond the limit. */
+type Bucket = { room: number; count: number; atMs: number }
 
 /**
- * Seconds until its next wrong token is answered as such, 0: this one is; and how long the answer to this one
- * is held back.
+ * `seconds` is the Retry-After time, or 0 if the attempt is within the limit. `holdMs` is the delay for this
+ * response.
  */
 export type Wait = { readonly seconds: number; readonly holdMs: number }
 
 export class WrongTokens {
   private readonly now: () => number
   private readonly what: string
-  private readonly of = new Map<string, Wrong>()
+  private readonly buckets = new Map<string, Bucket>()
 
-  /** `what` they ask, for people. */
+  /** `what` names the protected service in warnings. */
   constructor(now: () => number, what = 'the control API') {
     this.now = now
     this.what = what
   }
 
-  /** One more of this address. */
+  /** Records an invalid token from this address and returns the resulting wait. */
   another(address: string): Wait {
     const network = networkOf(address)
     const now = this.now()
-    const before = this.of.get(network) ?? { room: WRONG_AT_ONCE, count: 0, atMs: now }
-    const grown = Math.min(WRONG_AT_ONCE, before.room + (now - before.atMs) / WRONG_EVERY_MS)
-    const room = Math.max(grown - 1, -WAIT_MOST_MS / WRONG_EVERY_MS)
-    this.of.delete(network)
-    this.of.set(network, { room, count: before.count + 1, atMs: now })
-    for (const first of this.of.keys()) if (this.of.size > ADDRESSES_MOST) this.of.delete(first)
+    const before = this.buckets.get(network) ?? { room: INVALID_TOKEN_BURST, count: 0, atMs: now }
+    const grown = Math.min(INVALID_TOKEN_BURST, before.room + (now - before.atMs) / REFILL_MS)
+    const room = Math.max(grown - 1, -MAX_WAIT_MS / REFILL_MS)
+    this.buckets.delete(network)
+    this.buckets.set(network, { room, count: before.count + 1, atMs: now })
+    for (const first of this.buckets.keys()) if (this.buckets.size > MAX_ADDRESSES) this.buckets.delete(first)
     if (room >= 0) return { seconds: 0, holdMs: 0 }
-    const waitMs = -room * WRONG_EVERY_MS
-    return { seconds: Math.ceil(waitMs / 1000), holdMs: Math.min(waitMs * HOLD_SHARE, HOLD_MOST_MS) }
+    const waitMs = -room * REFILL_MS
+    return { seconds: Math.ceil(waitMs / 1000), holdMs: Math.min(waitMs * HOLD_SHARE, MAX_HOLD_MS) }
   }
 
-  /** For people: who shows more than it may, now. */
+  /** Returns a warning for each address that is currently over the limit. */
   warnings(): string[] {
     const since = this.now() - WARN_MS
-    return [...this.of]
+    return [...this.buckets]
       .filter(([, w]) => w.room < 0 && w.atMs >= since)
       .map(([network, w]) => `${network} asked ${this.what} with wrong tokens ${w.count} times`)
   }

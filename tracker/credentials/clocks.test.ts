@@ -1,6 +1,5 @@
-// A replica whose clock is an hour behind, beside one whose clock is right: the same table, two gates.
-// Tickets end an hour later there, and signed requests are refused; whatever was revoked or forged is
-// refused by both.
+// Tests clock skew with two gates on one table, one of which is an hour behind. That gate expires passkeys an
+// hour late and rejects signed requests. Both gates reject revoked and forged passkeys.
 
 import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
@@ -11,9 +10,9 @@ import { addEntry, revokeEntry } from '../swarm/credential-entry.ts'
 import { credentialKeys, credentialNamed } from '../swarm/credentials.ts'
 import { settingsEntry } from '../swarm/entry.ts'
 import { Gate } from './gate.ts'
-import { ADMITTED, INVALID, OTHER_CLOCK } from './refusals.ts'
-import { Shown } from './shown.ts'
-import { keySecret, ticketText } from './ticket.ts'
+import { ADMITTED, CLOCK_SKEW, INVALID } from './refusals.ts'
+import { PresentedCredential } from './shown.ts'
+import { encodePasskey, keySecret } from './ticket.ts'
 
 const NOW = 1_800_000_000
 const HOUR = 3600
@@ -21,7 +20,7 @@ const HASH = new Int32Array(5).fill(7)
 const nonce = 'n'.repeat(16)
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 
-test('a clock that is an hour behind', (t) => {
+test('a clock that is an hour behind delays passkey expiry and rejects signed requests', (t) => {
   const replica = new LocalReplica()
   t.after(() => replica.stop())
   const { store } = replica
@@ -31,9 +30,9 @@ test('a clock that is an hour behind', (t) => {
     replica.propose(addEntry({ kind: 'ticket', name, madeSeconds: 1, mark: 1, spare, expirySeconds }))
     const { number } = credentialNamed(store, 'ticket', name)!
     const { generation, ticketKey } = credentialKeys(store)
-    return ticketText({ key: ticketKey!, generation, number, expirySeconds, infoHash: null })
+    return encodePasskey({ key: ticketKey!, generation, number, expirySeconds, infoHash: null })
   }
-  const tickets = {
+  const passkeys = {
     good: add('good'),
     endedHalfAnHourAgo: add('half', NOW - HOUR / 2),
     endedTwoHoursAgo: add('two', NOW - 2 * HOUR),
@@ -45,18 +44,18 @@ test('a clock that is an hour behind', (t) => {
   const { number } = credentialNamed(store, 'key', 'agent')!
   const key = { name: 'agent', number, secret: keySecret(credentialKeys(store).clientSecret!, number) }
 
-  const judged = (clock: number) => {
+  const resultsAt = (clock: number) => {
     const gate = new Gate(store, () => clock * 1000)
-    const ticket = (text: string): number => {
-      const shown = new Shown()
+    const checkPasskey = (text: string): number => {
+      const shown = new PresentedCredential()
       shown.ticketIn(text, 0, text.length)
       return gate.judge(shown, HASH, 0)
     }
     const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds: NOW, nonce }).slice(10)
-    const signed = new Shown()
+    const signed = new PresentedCredential()
     signed.signedQuery('/announce', query, 0, query.length)
-    return [...Object.values(tickets).map(ticket), gate.judge(signed, HASH, 0)]
+    return [...Object.values(passkeys).map(checkPasskey), gate.judge(signed, HASH, 0)]
   }
-  assert.deepEqual(judged(NOW), [ADMITTED, INVALID, INVALID, INVALID, INVALID, ADMITTED])
-  assert.deepEqual(judged(NOW - HOUR), [ADMITTED, ADMITTED, INVALID, INVALID, INVALID, OTHER_CLOCK])
+  assert.deepEqual(resultsAt(NOW), [ADMITTED, INVALID, INVALID, INVALID, INVALID, ADMITTED])
+  assert.deepEqual(resultsAt(NOW - HOUR), [ADMITTED, ADMITTED, INVALID, INVALID, INVALID, CLOCK_SKEW])
 })

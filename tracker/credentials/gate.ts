@@ -1,83 +1,95 @@
-// Whom to serve while the setting `tickets` is on: one gate a thread, asked by every way in. A ticket costs a
-// look at the replicated table and a comparison; its code is computed once a thread, until a credential
-// changes. Right and wrong ones cost the same. Refuses: to know protocols, to store or to log anything.
+// Authenticates requests when passkeys are enabled (the `tickets` setting). Each thread has one gate, which
+// all its front ends use. Checking a passkey takes one lookup in the replicated table and one comparison: its
+// MAC is cached per thread until any credential changes. Valid and invalid passkeys take the same time to
+// check.
 
 import { randomFillSync } from 'node:crypto'
-import { KIND_MASK, LEAVE, TICKETED, WORD_TICKET } from '../swarm/change.ts'
+import { HAS_PASSKEY, KIND_MASK, LEAVE, WORD_PASSKEY } from '../swarm/change.ts'
 import {
-  CredentialLook,
+  CredentialLookup,
   credentialKeys,
   credentialsRevision,
-  TICKET as TICKET_RECORD,
-  TICKETS_REQUIRED,
-  ticketMode,
+  PASSKEYS_REQUIRED,
+  passkeyMode,
+  KIND_PASSKEY as TICKET_RECORD,
 } from '../swarm/credentials.ts'
 import type { Store } from '../swarm/store.ts'
-import { ADMITTED, ANOTHER_TORRENT, CROWDED, INVALID, MISSING } from './refusals.ts'
-import { NOTHING, type Shown, TICKET } from './shown.ts'
+import { ADMITTED, INVALID, MISSING, PASSKEY_PEER_LIMIT, WRONG_TORRENT } from './refusals.ts'
+import { NO_CREDENTIAL, PASSKEY, type PresentedCredential } from './shown.ts'
 import { Signatures } from './signatures.ts'
-import { ticketMac } from './ticket.ts'
+import { passkeyMac } from './ticket.ts'
 
-/** A number's low half is its slot in the table. */
+/** The low 16 bits of a credential number are its slot in the table. */
 const SLOTS = 0x10000
 /**
- * Words of what is known of a slot: revision, number, the code by the current key, that by the one before.
+ * Words per cache entry: revision, credential number, MAC under the current key (4), MAC under the previous
+ * key (4).
  */
-const KNOWN_WORDS = 10
+const CACHE_ENTRY_WORDS = 10
 
 export class Gate {
-  /** After ADMITTED: the record that the request is accounted to; 0: none. */
+  /**
+   * After a result of ADMITTED, the number of the credential that the request is accounted to, or 0 for none.
+   */
   number = 0
   private readonly store: Store
-  private readonly look: CredentialLook
+  private readonly lookup: CredentialLookup
   private readonly signatures: Signatures
-  /** By slot; behind the last one, what no ticket is equal to. Reserved when it is first needed. */
+  /**
+   * MAC cache, indexed by slot and allocated on first use. One extra entry holds random MACs, against which
+   * unknown passkeys are compared.
+   */
   private known = new Int32Array(0)
   private readonly now: () => number
   private nowSeconds = 0
 
-  /** `now`: Unix time in milliseconds, by this machine's clock: tickets expire by it. */
+  /** `now` returns the local Unix time in milliseconds. It determines when passkeys expire. */
   constructor(store: Store, now: () => number = Date.now) {
     this.store = store
     this.now = now
-    this.look = new CredentialLook(store)
-    this.signatures = new Signatures(store, this.look)
+    this.lookup = new CredentialLookup(store)
+    this.signatures = new Signatures(store, this.lookup)
     this.refresh()
   }
 
-  /** Twice a second at least: the time. */
+  /** Updates the cached time. Call at least twice per second. */
   refresh(): void {
     this.nowSeconds = Math.floor(this.now() / 1000)
   }
 
-  /** TICKETS_OFF: nobody needs to ask. */
+  /** The passkey mode. If passkeys are off, callers can skip the gate. */
   get mode(): number {
-    return ticketMode(this.store)
+    return passkeyMode(this.store)
   }
 
-  private reserve(): void {
-    this.known = new Int32Array((SLOTS + 1) * KNOWN_WORDS)
-    randomFillSync(this.known, SLOTS * KNOWN_WORDS)
+  private allocateCache(): void {
+    this.known = new Int32Array((SLOTS + 1) * CACHE_ENTRY_WORDS)
+    randomFillSync(this.known, SLOTS * CACHE_ENTRY_WORDS)
   }
 
   /**
-   * May a request about `count` torrents, whose info_hashes lie at words[at..], be answered? ADMITTED, or
-   * which of `REFUSALS`.
+   * Authenticates a request for `count` torrents whose info_hashes are at words[at..]. Returns ADMITTED or a
+   * rejection code (refusals.ts).
    */
-  judge(shown: Shown, words: Int32Array, at: number, count = 1): number {
+  judge(credential: PresentedCredential, words: Int32Array, at: number, count = 1): number {
     this.number = 0
-    if (shown.kind === NOTHING) return this.mode === TICKETS_REQUIRED ? MISSING : ADMITTED
-    if (shown.kind === TICKET) return this.ticket(shown, words, at, count)
-    const refusal = this.signatures.judge(shown, this.nowSeconds)
-    if (refusal === ADMITTED) this.number = shown.number
+    if (credential.kind === NO_CREDENTIAL) return this.mode === PASSKEYS_REQUIRED ? MISSING : ADMITTED
+    if (credential.kind === PASSKEY) return this.checkPasskey(credential, words, at, count)
+    const refusal = this.signatures.judge(credential, this.nowSeconds)
+    if (refusal === ADMITTED) this.number = credential.number
     return refusal
   }
 
-  private ticket({ number, mac }: Shown, words: Int32Array, at: number, count: number): number {
-    if (this.known.length === 0) this.reserve()
-    const { look, known } = this
+  private checkPasskey(
+    { number, mac }: PresentedCredential,
+    words: Int32Array,
+    at: number,
+    count: number,
+  ): number {
+    if (this.known.length === 0) this.allocateCache()
+    const { lookup: look, known } = this
     const found = look.find(number) && look.kind === TICKET_RECORD
-    const k = found ? this.codes(number) : SLOTS * KNOWN_WORDS
+    const k = found ? this.cacheOffset(number) : SLOTS * CACHE_ENTRY_WORDS
     let now = 0
     let before = 0
     for (let i = 0; i < 4; i++) {
@@ -86,29 +98,31 @@ export class Gate {
     }
     if (now !== 0 && before !== 0) return INVALID
     if (look.expirySeconds !== 0 && look.expirySeconds <= this.nowSeconds) return INVALID
-    if (!look.allTorrents && !this.isAbout(words, at, count)) return ANOTHER_TORRENT
+    if (!look.allTorrents && !this.matchesTorrent(words, at, count)) return WRONG_TORRENT
     this.number = number
     return ADMITTED
   }
 
-  private isAbout(words: Int32Array, at: number, count: number): boolean {
-    const { infoHash } = this.look
+  private matchesTorrent(words: Int32Array, at: number, count: number): boolean {
+    const { infoHash } = this.lookup
     let other = 0
     for (let i = 0; i < count * 5; i++) other |= words[at + i]! ^ infoHash[i % 5]!
     return other === 0 && count > 0
   }
 
-  /** Where the codes of the ticket that was just found lie in `known`. */
-  private codes(number: number): number {
+  /**
+   * Returns the cache offset of the passkey that was just looked up, and refreshes the entry if it is stale.
+   */
+  private cacheOffset(number: number): number {
     const { known, store } = this
-    const k = (number % SLOTS) * KNOWN_WORDS
+    const k = (number % SLOTS) * CACHE_ENTRY_WORDS
     const revision = credentialsRevision(store)
-    if (known[k] !== revision || known[k + 1] !== (number | 0)) this.learn(k, number, revision)
+    if (known[k] !== revision || known[k + 1] !== (number | 0)) this.cacheMacs(k, number, revision)
     return k
   }
 
-  private learn(k: number, number: number, revision: number): void {
-    const { known, look } = this
+  private cacheMacs(k: number, number: number, revision: number): void {
+    const { known, lookup: look } = this
     const { generation, ticketKey, previousTicketKey } = credentialKeys(this.store)
     const { expirySeconds } = look
     const infoHash = look.allTorrents ? null : new Uint8Array(look.infoHash.slice().buffer)
@@ -116,7 +130,7 @@ export class Gate {
       const code = k + 2 + i * 4
       if (key === null) randomFillSync(known, code, 4)
       else {
-        const mac = ticketMac({ key, generation: generation - i, number, expirySeconds, infoHash })
+        const mac = passkeyMac({ key, generation: generation - i, number, expirySeconds, infoHash })
         known.set(new Int32Array(Uint8Array.from(mac).buffer), code)
       }
     }
@@ -125,15 +139,16 @@ export class Gate {
   }
 
   /**
-   * The change at words[at..] (change.ts) is applied. `known`: its peer is in the table; if not, is that by a
-   * rule of tickets, which the log decides on? ADMITTED: it is not.
+   * Checks the outcome after the change at words[at..] (change.ts) has been applied. `known` is true if its
+   * peer is in the table. Returns a rejection code if the state machine did not store the peer because of a
+   * passkey rule, and ADMITTED otherwise.
    */
   afterwards(words: Int32Array, at: number, known: boolean): number {
     const word0 = words[at]!
     if (known || (word0 & KIND_MASK) === LEAVE) return ADMITTED
-    if ((word0 & TICKETED) === 0) return this.mode === TICKETS_REQUIRED ? MISSING : ADMITTED
-    const { look } = this
-    if (!look.find(words[at + WORD_TICKET]!)) return INVALID
-    return look.peersMost !== 0 && look.peers >= look.peersMost ? CROWDED : ADMITTED
+    if ((word0 & HAS_PASSKEY) === 0) return this.mode === PASSKEYS_REQUIRED ? MISSING : ADMITTED
+    const { lookup: look } = this
+    if (!look.find(words[at + WORD_PASSKEY]!)) return INVALID
+    return look.peersMost !== 0 && look.peers >= look.peersMost ? PASSKEY_PEER_LIMIT : ADMITTED
   }
 }

@@ -1,19 +1,22 @@
-// What may become of a request where tickets are on, and what its client is told.
+// Result codes of request authentication, and the failure messages that clients receive for them.
 
 export const ADMITTED = 0
 export const MISSING = 1
 export const INVALID = 2
-export const ANOTHER_TORRENT = 3
-export const CROWDED = 4
+export const WRONG_TORRENT = 3
+export const PASSKEY_PEER_LIMIT = 4
 export const BAD_SIGNATURE = 5
-export const OTHER_CLOCK = 6
-export const REPEATED = 7
-export const MANY_SIGNED = 8
-/** Of a client that does not send its tracker's URL by UDP, or of a scrape. */
-export const MISSING_BY_UDP = 9
+export const CLOCK_SKEW = 6
+export const REPLAYED = 7
+export const TOO_MANY_SIGNED = 8
+/**
+ * A UDP request has no passkey: the client does not send the tracker URL (BEP 41), or the request is a
+ * scrape.
+ */
+export const MISSING_OVER_UDP = 9
 
-/** By refusal. */
-export const REFUSALS: readonly string[] = [
+/** Failure messages, indexed by result code. */
+export const AUTH_FAILURE_MESSAGES: readonly string[] = [
   '',
   'this tracker needs a ticket: ask its owner for a personal announce URL',
   'this ticket is not valid (any more)',

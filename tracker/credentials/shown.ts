@@ -1,17 +1,16 @@
-// What a request shows to be let in: a ticket, a client key's signature, or nothing. Each front end reads it
-// from where its protocol has it, always into the same object, so that nothing is allocated for a ticket.
-// Refuses: to judge it (gate.ts).
+// Parses the credential that a request presents: a passkey, a client key signature, or none. Each front end
+// reuses one object, so parsing a passkey allocates nothing. gate.ts verifies the result.
 
 import { callData, NONCE_LENGTH, SIGNATURE_BYTES, SIGNATURE_LENGTH } from '@skep/wire/signing.ts'
-import { MAC_BYTES, TICKET_LENGTH } from './ticket.ts'
+import { MAC_BYTES, PASSKEY_LENGTH } from './ticket.ts'
 
-export const NOTHING = 0
-export const TICKET = 1
+export const NO_CREDENTIAL = 0
+export const PASSKEY = 1
 export const SIGNATURE = 2
-/** Something that was meant to be one of them. */
-export const BROKEN = 3
+/** The request contains a malformed passkey or signature. */
+export const MALFORMED_CREDENTIAL = 3
 
-/** Value of a base64url digit by character code, -1 for the rest. */
+/** Value of each base64url digit by character code, and -1 for other characters. */
 const DIGITS = new Int8Array(256).fill(-1)
 for (const [value, digit] of [
   ...'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_',
@@ -26,54 +25,56 @@ const QUESTION = 0x3f
 const SLASH = 0x2f
 const DOT = 0x2e
 
-/** Overwritten by the next request. */
-export class Shown {
-  kind = NOTHING
-  /** Of the record at the cluster. */
+/** The credential of the current request. The next request overwrites it. */
+export class PresentedCredential {
+  kind = NO_CREDENTIAL
+  /** Number of the credential's record in the replicated table. */
   number = 0
-  /** The code that proves it: four words as they lie in memory. */
+  /** The MAC, as four words in memory order. */
   readonly mac = new Int32Array(MAC_BYTES / 4)
-  /** What a signature covers. */
+  /** The bytes that a signature covers. */
   data: Uint8Array = new Uint8Array(0)
-  /** Of a signature: Unix time and nonce; '': the signed data is good only once by itself. */
+  /**
+   * Unix time and nonce of a signature. The nonce is '' for UDP, where the signed data itself limits replay.
+   */
   atSeconds = 0
   nonce = ''
-  /** Number and code, as a ticket has them; the code begins on a word. */
+  /** The decoded passkey: a 4-byte number followed by the MAC. */
   private readonly bytes = new Uint8Array(4 + MAC_BYTES)
-  private readonly codes = new Uint8Array(TICKET_LENGTH)
+  private readonly codes = new Uint8Array(PASSKEY_LENGTH)
   private readonly macBytes = new Uint8Array(this.mac.buffer)
 
   clear(): void {
-    this.kind = NOTHING
+    this.kind = NO_CREDENTIAL
   }
 
-  /** A ticket lies in `text` from `from` to `end`, one character a byte. */
+  /** Parses the passkey in text[from..end). Each character stands for one byte. */
   ticketIn(text: string, from: number, end: number): void {
-    this.kind = BROKEN
-    if (end - from !== TICKET_LENGTH) return
-    for (let i = 0; i < TICKET_LENGTH; i++) this.codes[i] = Math.min(255, text.charCodeAt(from + i))
-    this.ticketAt(this.codes, 0, TICKET_LENGTH)
+    this.kind = MALFORMED_CREDENTIAL
+    if (end - from !== PASSKEY_LENGTH) return
+    for (let i = 0; i < PASSKEY_LENGTH; i++) this.codes[i] = Math.min(255, text.charCodeAt(from + i))
+    this.parsePasskey(this.codes, 0, PASSKEY_LENGTH)
   }
 
-  private ticketAt(codes: Uint8Array, from: number, end: number): void {
-    this.kind = BROKEN
+  private parsePasskey(codes: Uint8Array, from: number, end: number): void {
+    this.kind = MALFORMED_CREDENTIAL
     const { bytes } = this
-    if (end - from !== TICKET_LENGTH || !decode(codes, from, bytes, bytes.length)) return
+    if (end - from !== PASSKEY_LENGTH || !decode(codes, from, bytes, bytes.length)) return
     this.number = ((bytes[0]! << 24) | (bytes[1]! << 16) | (bytes[2]! << 8) | bytes[3]!) >>> 0
     for (let i = 0; i < MAC_BYTES; i++) this.macBytes[i] = bytes[4 + i]!
-    this.kind = TICKET
+    this.kind = PASSKEY
   }
 
   /**
-   * Path and query of an announce URL, as BEP 41 brings them, lie in `url` from 0 to `end`: `/t/TICKET/...`,
-   * `?t=TICKET` or `?k=NUMBER.SIGNATURE`. `announce`: the bytes that a signature covers.
+   * Parses BEP 41 URL data (path and query) in url[0..end). Accepts `/t/PASSKEY/...`, `?t=PASSKEY` and
+   * `?k=NUMBER.SIGNATURE`. A signature covers `length` bytes of `announce`, starting at `from`.
    */
   urlData(url: Uint8Array, end: number, announce: Uint8Array, from: number, length: number): void {
-    this.kind = NOTHING
+    this.kind = NO_CREDENTIAL
     if (url[0] === SLASH && url[1] === T && url[2] === SLASH && end > 3) {
       let slash = 3
       while (slash < end && url[slash] !== SLASH) slash++
-      this.ticketAt(url, 3, slash)
+      this.parsePasskey(url, 3, slash)
       return
     }
     let at = 0
@@ -83,18 +84,18 @@ export class Shown {
       at = first
       while (at < end && url[at] !== AMPERSAND) at++
       if (at - first < 2 || url[first + 1] !== EQUALS) continue
-      if (url[first] === T) this.ticketAt(url, first + 2, at)
+      if (url[first] === T) this.parsePasskey(url, first + 2, at)
       else if (url[first] === K) {
-        this.signatureAt(url, first + 2, at)
+        this.parseSignature(url, first + 2, at)
         if (this.kind === SIGNATURE) this.data = announce.subarray(from, from + length)
       } else continue
       return
     }
   }
 
-  /** `NUMBER.SIGNATURE`. */
-  private signatureAt(codes: Uint8Array, from: number, end: number): void {
-    this.kind = BROKEN
+  /** Parses `NUMBER.SIGNATURE`. */
+  private parseSignature(codes: Uint8Array, from: number, end: number): void {
+    this.kind = MALFORMED_CREDENTIAL
     let number = 0
     let at = from
     for (; at < end && codes[at] !== DOT; at++) {
@@ -108,12 +109,13 @@ export class Shown {
   }
 
   /**
-   * A signed request by HTTP: `text` from `from` to `end` is its query, which ends in
-   * `&k=NUMBER&at=SECONDS&nonce=NONCE&mac=SIGNATURE`. `path` stands before the query. All of it is ASCII, as
-   * RFC 9112 wants of a request's target: so no two texts have the bytes that one signature covers.
+   * Parses a signed HTTP request. text[from..end) is the query, which must end in
+   * `&k=NUMBER&at=SECONDS&nonce=NONCE&mac=SIGNATURE`. `path` is the part before the query. The query must be
+   * ASCII, as RFC 9112 requires of a request target, so that two different strings cannot map to the same
+   * signed bytes.
    */
   signedQuery(path: string, text: string, from: number, end: number): void {
-    this.kind = BROKEN
+    this.kind = MALFORMED_CREDENTIAL
     const query = text.slice(from, end)
     const [tail, number, at, nonce, mac] = SIGNED.exec(query) ?? []
     if (tail === undefined || !VISIBLE_ASCII.test(query) || !this.readMac(mac!)) return
@@ -121,9 +123,9 @@ export class Shown {
     this.data = Buffer.from(`${path}?${query.slice(0, -SIGNATURE_LENGTH - '&mac='.length)}`, 'latin1')
   }
 
-  /** A signed call: its headers are numbers, texts and the signature as they came; its body as it came. */
+  /** Parses a signed RPC from its raw header values and raw body. */
   signedCall({ number, at, nonce, mac, path, body }: SignedCall): void {
-    this.kind = BROKEN
+    this.kind = MALFORMED_CREDENTIAL
     if (!/^\d{1,10}$/.test(number) || !/^\d{1,11}$/.test(at) || !NONCE.test(nonce) || !this.readMac(mac))
       return
     this.signed(Number(number), Number(at), nonce)
@@ -160,20 +162,23 @@ const SIGNED = new RegExp(
   `(?:^|&)k=(\\d{1,10})&at=(\\d{1,11})&nonce=([\\w-]{${NONCE_LENGTH}})&mac=([\\w-]{${SIGNATURE_LENGTH}})$`,
 )
 
-/** `count` bytes from base64url without padding; false: it is none, or its spare bits are not zero. */
+/**
+ * Decodes `count` bytes of unpadded base64url. Returns false if a digit is invalid or the trailing bits are
+ * not zero.
+ */
 function decode(codes: Uint8Array, from: number, to: Uint8Array, count: number): boolean {
   let bits = 0
-  let held = 0
+  let bitCount = 0
   let bad = 0
   for (let i = 0, at = from; i < count; i++) {
-    while (held < 8) {
+    while (bitCount < 8) {
       const digit = DIGITS[codes[at++]!]!
       bad |= digit
       bits = ((bits << 6) | digit) & 0x3fff
-      held += 6
+      bitCount += 6
     }
-    held -= 8
-    to[i] = bits >> held
+    bitCount -= 8
+    to[i] = bits >> bitCount
   }
-  return bad >= 0 && (bits & ((1 << held) - 1)) === 0
+  return bad >= 0 && (bits & ((1 << bitCount) - 1)) === 0
 }

@@ -1,4 +1,5 @@
-// Requests signed with a client key, by each way that takes them, and at which a signature is worth nothing.
+// Tests requests signed with a client key on each transport that accepts them, including the cases that are
+// rejected.
 
 import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
@@ -9,21 +10,21 @@ import { ANNOUNCE_BYTES, decodeAnswer, encodeRequest } from '@skep/wire/udp-trac
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica } from '../http/local.case.ts'
 import { addEntry, revokeEntry } from '../swarm/credential-entry.ts'
-import { CredentialLook, credentialKeys, credentialNamed } from '../swarm/credentials.ts'
+import { CredentialLookup, credentialKeys, credentialNamed } from '../swarm/credentials.ts'
 import { settingsEntry } from '../swarm/entry.ts'
 import { packetBench } from '../udp/fuzz.ts'
 import { Gate } from './gate.ts'
 import {
   ADMITTED,
+  AUTH_FAILURE_MESSAGES,
   BAD_SIGNATURE,
-  MANY_SIGNED,
+  CLOCK_SKEW,
   MISSING,
-  MISSING_BY_UDP,
-  OTHER_CLOCK,
-  REFUSALS,
-  REPEATED,
+  MISSING_OVER_UDP,
+  REPLAYED,
+  TOO_MANY_SIGNED,
 } from './refusals.ts'
-import { Shown } from './shown.ts'
+import { PresentedCredential } from './shown.ts'
 import { Signatures } from './signatures.ts'
 import { keySecret } from './ticket.ts'
 
@@ -32,7 +33,7 @@ const HASH = new Uint8Array(20).fill(1)
 const PEER = new Uint8Array(20).fill(2)
 const nonce = (n: number): string => String(n).padStart(16, 'n')
 
-function keyed(replica: LocalReplica, name: string): ClientKey {
+function addClientKey(replica: LocalReplica, name: string): ClientKey {
   const spare = new Uint8Array(64).map((_, i) => i + 1)
   replica.propose(settingsEntry({ tickets: 'required' }))
   replica.propose(addEntry({ kind: 'key', name, madeSeconds: 1, mark: 1, spare }))
@@ -40,9 +41,9 @@ function keyed(replica: LocalReplica, name: string): ClientKey {
   return { name, number, secret: keySecret(credentialKeys(replica.store).clientSecret!, number) }
 }
 
-test('by HTTP and typed calls: a signed request is served once, at any path of the general parser, too', async (t) => {
+test('HTTP and RPC: serves a signed request once and rejects replays, tampering and revoked keys', async (t) => {
   const { replica, port } = await setUp(t, { trustedProxies: ['127.0.0.1'] })
-  const key = keyed(replica, 'agent')
+  const key = addClientKey(replica, 'agent')
   const headers = { 'x-forwarded-for': '8.8.8.8' }
   const atSeconds = Math.floor(Date.now() / 1000)
   const ids = `info_hash=${percentEncode(HASH)}&peer_id=${percentEncode(PEER)}`
@@ -52,37 +53,37 @@ test('by HTTP and typed calls: a signed request is served once, at any path of t
   }
   const target = `/announce?${ids}&port=7001&left=1`
   const signed = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(1) })
-  assert.equal(await byQuery(target), REFUSALS[MISSING])
+  assert.equal(await byQuery(target), AUTH_FAILURE_MESSAGES[MISSING])
   const refused = strictAnnounceReply((await get(port, target, { headers })).body)
   assert(refused.kind === 'failure' && refused.intervalSeconds === 300, 'clients come back soon')
-  assert.equal(await byQuery(signed.replace('port=7001', 'port=7002')), REFUSALS[BAD_SIGNATURE])
+  assert.equal(await byQuery(signed.replace('port=7001', 'port=7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
   assert.equal(await byQuery(signed), '')
-  assert.equal(await byQuery(signed), REFUSALS[REPEATED])
+  assert.equal(await byQuery(signed), AUTH_FAILURE_MESSAGES[REPLAYED])
   const again = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(2) })
   assert.equal(await byQuery(again, { 'odd!name': 'x' }), '')
 
   const path = '/skep.tracker.v1.Tracker/Announce'
-  const said = { infoHash: Buffer.from(HASH).toString('hex'), peerId: Buffer.from(PEER).toString('hex') }
-  const body = JSON.stringify({ ...said, port: 7001 })
+  const fields = { infoHash: Buffer.from(HASH).toString('hex'), peerId: Buffer.from(PEER).toString('hex') }
+  const body = JSON.stringify({ ...fields, port: 7001 })
   const call = async (signing: Record<string, string>, text = body): Promise<string> => {
     const all = { ...headers, ...signing, 'content-type': 'application/json' }
-    const answer = await get(port, path, { method: 'POST', headers: all, body: text })
-    return answer.status === 200 ? '' : JSON.parse(answer.body.toString()).message
+    const response = await get(port, path, { method: 'POST', headers: all, body: text })
+    return response.status === 200 ? '' : JSON.parse(response.body.toString()).message
   }
   const sign = (n: number) =>
     signedHeaders(key, path, Buffer.from(body), { hmac, atSeconds, nonce: nonce(n) })
-  assert.equal(await call({}), REFUSALS[MISSING])
+  assert.equal(await call({}), AUTH_FAILURE_MESSAGES[MISSING])
   assert.equal(await call(sign(3)), '')
-  assert.equal(await call(sign(3)), REFUSALS[REPEATED])
-  assert.equal(await call(sign(4), body.replace('7001', '7002')), REFUSALS[BAD_SIGNATURE])
+  assert.equal(await call(sign(3)), AUTH_FAILURE_MESSAGES[REPLAYED])
+  assert.equal(await call(sign(4), body.replace('7001', '7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
   replica.propose(revokeEntry({ kind: 'key', name: 'agent' }))
-  assert.equal(await call(sign(5)), REFUSALS[BAD_SIGNATURE])
+  assert.equal(await call(sign(5)), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
 })
 
-test('by UDP: the signature is of this announce, from this address', async (t) => {
+test('UDP: a signature is valid only for the announce that it covers', async (t) => {
   const replica = new LocalReplica()
   t.after(() => replica.stop())
-  const key = keyed(replica, 'agent')
+  const key = addClientKey(replica, 'agent')
   const bench = packetBench(replica.buffers, { producer: replica.producer })
   const address = Uint8Array.of(8, 8, 8, 8)
   const connect = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), address, 1)!
@@ -93,56 +94,56 @@ test('by UDP: the signature is of this announce, from this address', async (t) =
     encodeRequest({ ...ids, ...rest, transactionId, urlData })
   const url = (transactionId: number) =>
     Buffer.from(signedUrlData(key, announce(transactionId).subarray(0, ANNOUNCE_BYTES), '/announce', hmac))
-  const ask = (datagram: Uint8Array): string => {
-    const answer = decodeAnswer(bench.handle(datagram, address, 1)!, 4)
-    return answer.kind === 'error' ? answer.message : ''
+  const send = (datagram: Uint8Array): string => {
+    const response = decodeAnswer(bench.handle(datagram, address, 1)!, 4)
+    return response.kind === 'error' ? response.message : ''
   }
-  assert.equal(ask(announce(1)), REFUSALS[MISSING_BY_UDP], 'it sends no URL')
-  assert.equal(ask(announce(1, url(1))), '')
-  assert.equal(ask(announce(1, url(1))), '', 'the same datagram again: its answer may have been lost')
-  assert.equal(ask(announce(2, url(1))), REFUSALS[BAD_SIGNATURE])
+  assert.equal(send(announce(1)), AUTH_FAILURE_MESSAGES[MISSING_OVER_UDP], 'it sends no URL')
+  assert.equal(send(announce(1, url(1))), '')
+  assert.equal(send(announce(1, url(1))), '', 'the same datagram again: its answer may have been lost')
+  assert.equal(send(announce(2, url(1))), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
 })
 
-test('clocks apart: two minutes either way are taken, an hour is not; tickets expire by the tracker’s clock', async (t) => {
+test('accepts two minutes of clock skew and remembers a nonce for as long as it could be replayed', async (t) => {
   const replica = new LocalReplica()
   t.after(() => replica.stop())
-  const key = keyed(replica, 'agent')
+  const key = addClientKey(replica, 'agent')
   const hour = 3600
   let now = 1_800_000_000
   const gate = new Gate(replica.store, () => now * 1000)
   const words = new Int32Array(HASH.buffer)
   const judge = (n: number, atSeconds: number): number => {
-    const shown = new Shown()
+    const credential = new PresentedCredential()
     const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds, nonce: nonce(n) }).slice(10)
-    shown.signedQuery('/announce', query, 0, query.length)
+    credential.signedQuery('/announce', query, 0, query.length)
     gate.refresh()
-    return gate.judge(shown, words, 0)
+    return gate.judge(credential, words, 0)
   }
   assert.deepEqual([judge(1, now - 120), judge(2, now + 120)], [ADMITTED, ADMITTED])
-  assert.deepEqual([judge(3, now - 121), judge(4, now + hour)], [OTHER_CLOCK, OTHER_CLOCK])
+  assert.deepEqual([judge(3, now - 121), judge(4, now + hour)], [CLOCK_SKEW, CLOCK_SKEW])
   now += 239
-  assert.equal(judge(2, now - 119), REPEATED, 'remembered as long as it could be good')
+  assert.equal(judge(2, now - 119), REPLAYED, 'remembered as long as it could be good')
   now += 2
   assert.equal(judge(2, now), ADMITTED)
 })
 
-test('a key that signs without end leaves room for the others', (t) => {
+test('one key cannot fill the nonce cache and lock out other keys', (t) => {
   const replica = new LocalReplica()
   t.after(() => replica.stop())
-  const keys = ['greedy', 'modest'].map((name) => keyed(replica, name))
-  const signatures = new Signatures(replica.store, new CredentialLook(replica.store), 8)
+  const keys = ['greedy', 'modest'].map((name) => addClientKey(replica, name))
+  const signatures = new Signatures(replica.store, new CredentialLookup(replica.store), 8)
   const now = 1_800_000_000
   let n = 0
   const judge = (key: ClientKey, atSeconds: number): number => {
-    const shown = new Shown()
+    const credential = new PresentedCredential()
     const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds, nonce: nonce(n++) }).slice(10)
-    shown.signedQuery('/announce', query, 0, query.length)
-    return signatures.judge(shown, atSeconds)
+    credential.signedQuery('/announce', query, 0, query.length)
+    return signatures.judge(credential, atSeconds)
   }
   const [greedy, modest] = keys as [ClientKey, ClientKey]
   assert.deepEqual(
     [greedy, greedy, greedy, modest, modest].map((key) => judge(key, now)),
-    [ADMITTED, ADMITTED, MANY_SIGNED, ADMITTED, ADMITTED],
+    [ADMITTED, ADMITTED, TOO_MANY_SIGNED, ADMITTED, ADMITTED],
   )
   assert.equal(judge(greedy, now + 241), ADMITTED, 'and is served again when the others are forgotten')
 })

@@ -1,51 +1,53 @@
-// Requests that agents sign with a client key (wire/signing.ts): is the key known, the code right, the time
-// near, the nonce new? Nonces are remembered by each replica, for as long as their time is near. Refuses:
-// keys that have expired or were revoked; more valid requests at once than it can remember, and of one key
-// more than a part of them, so that the others go on.
+// Verifies requests that agents sign with a client key (wire/signing.ts). The key must exist and be
+// unexpired, the MAC must match, the timestamp must be within the window, and the nonce must be new. Each
+// replica remembers nonces for as long as they could be replayed. Requests are rejected while the nonce cache
+// is full. Each key may use only a share of the cache, so it cannot lock out the others.
 
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { SIGNED_WINDOW_SECONDS } from '@skep/wire/signing.ts'
 import {
-  type CredentialLook,
+  type CredentialLookup,
   credentialKeys,
   credentialsRevision,
   KEY as KEY_RECORD,
 } from '../swarm/credentials.ts'
 import type { Store } from '../swarm/store.ts'
-import { ADMITTED, BAD_SIGNATURE, INVALID, MANY_SIGNED, OTHER_CLOCK, REPEATED } from './refusals.ts'
-import { type Shown, SIGNATURE } from './shown.ts'
+import { ADMITTED, BAD_SIGNATURE, CLOCK_SKEW, INVALID, REPLAYED, TOO_MANY_SIGNED } from './refusals.ts'
+import { type PresentedCredential, SIGNATURE } from './shown.ts'
 import { keySecret, MAC_BYTES } from './ticket.ts'
 
-/** Secrets of keys that a thread has at hand. */
-const SECRETS_MOST = 4096
-/** Nonces remembered, some 100 bytes each: 1,000 signed requests a second. */
-const NONCES_MOST = 262_144
-/** One key may have one in so many of them. */
-const KEY_PART = 4
+/** Maximum number of derived key secrets cached per thread. */
+const MAX_CACHED_SECRETS = 4096
+/**
+ * Maximum number of remembered nonces, at about 100 bytes each. Enough for 1,000 signed requests per second.
+ */
+const MAX_NONCES = 262_144
+/** One key may use at most 1/KEY_SHARE_DIVISOR of the nonce cache. */
+const KEY_SHARE_DIVISOR = 4
 
 export class Signatures {
   private readonly store: Store
-  private readonly look: CredentialLook
+  private readonly lookup: CredentialLookup
   private secrets = new Map<number, Buffer>()
   private revision = -1
-  /** With the Unix time at which each may be forgotten, in the order in which they came. */
+  /** Maps each nonce to the Unix time after which it can be dropped, in order of arrival. */
   private readonly nonces = new Map<string, number>()
-  /** How many of them are of each key. */
+  /** Number of remembered nonces per key. */
   private readonly counts = new Map<number, number>()
-  private readonly noncesMost: number
+  private readonly maxNonces: number
 
-  /** `look` is written over by each judgement. */
-  constructor(store: Store, look: CredentialLook, noncesMost = NONCES_MOST) {
+  /** Every verification overwrites `lookup`. */
+  constructor(store: Store, lookup: CredentialLookup, maxNonces = MAX_NONCES) {
     this.store = store
-    this.look = look
-    this.noncesMost = noncesMost
+    this.lookup = lookup
+    this.maxNonces = maxNonces
   }
 
-  /** ADMITTED, or which of `REFUSALS`. */
-  judge({ kind, number, mac, data, atSeconds, nonce }: Shown, nowSeconds: number): number {
-    const { look } = this
+  /** Verifies a signature. Returns ADMITTED or a rejection code (refusals.ts). */
+  judge({ kind, number, mac, data, atSeconds, nonce }: PresentedCredential, nowSeconds: number): number {
+    const { lookup: look } = this
     if (kind !== SIGNATURE) return INVALID
-    if (nonce !== '' && Math.abs(nowSeconds - atSeconds) > SIGNED_WINDOW_SECONDS) return OTHER_CLOCK
+    if (nonce !== '' && Math.abs(nowSeconds - atSeconds) > SIGNED_WINDOW_SECONDS) return CLOCK_SKEW
     if (!look.find(number) || look.kind !== KEY_RECORD) return BAD_SIGNATURE
     if (look.expirySeconds !== 0 && look.expirySeconds <= nowSeconds) return BAD_SIGNATURE
     const secret = this.secretOf(number)
@@ -57,30 +59,30 @@ export class Signatures {
 
   private secretOf(number: number): Buffer | null {
     const revision = credentialsRevision(this.store)
-    if (revision !== this.revision || this.secrets.size >= SECRETS_MOST) this.secrets = new Map()
+    if (revision !== this.revision || this.secrets.size >= MAX_CACHED_SECRETS) this.secrets = new Map()
     this.revision = revision
     const known = this.secrets.get(number)
     if (known !== undefined) return known
     const { clientSecret: secret } = credentialKeys(this.store)
     if (secret === null) return null
-    const made = keySecret(secret, number)
-    this.secrets.set(number, made)
-    return made
+    const derived = keySecret(secret, number)
+    this.secrets.set(number, derived)
+    return derived
   }
 
   private remember(number: number, nonce: string, nowSeconds: number): number {
-    const { nonces, noncesMost } = this
+    const { nonces, maxNonces: noncesMost } = this
     for (const [old, untilSeconds] of nonces) {
       if (untilSeconds >= nowSeconds) break
       nonces.delete(old)
       this.count(Number.parseInt(old, 10), -1)
     }
-    const one = `${number}.${nonce}`
-    if (nonces.has(one)) return REPEATED
+    const nonceKey = `${number}.${nonce}`
+    if (nonces.has(nonceKey)) return REPLAYED
     const own = this.counts.get(number) ?? 0
-    if (nonces.size >= noncesMost || own >= noncesMost / KEY_PART) return MANY_SIGNED
-    // Signed in advance, as far as that is taken, it is good for twice the window.
-    nonces.set(one, nowSeconds + 2 * SIGNED_WINDOW_SECONDS)
+    if (nonces.size >= noncesMost || own >= noncesMost / KEY_SHARE_DIVISOR) return TOO_MANY_SIGNED
+    // A request with the furthest allowed future timestamp stays valid for twice the window.
+    nonces.set(nonceKey, nowSeconds + 2 * SIGNED_WINDOW_SECONDS)
     this.count(number, 1)
     return ADMITTED
   }

@@ -1,50 +1,51 @@
-// What a ticket looks like: 27 characters that a client carries in its announce URL, by which a private
-// tracker knows whom it has let in. Its owner's name, expiry and torrent are in the cluster's table; the
-// ticket only says which record it is, and proves that the cluster made it. The secret of a client key is
-// made here, too. Refuses: to know tables and requests.
+// The passkey format. A passkey is 27 characters in the announce URL that identify a user to a private
+// tracker. It contains only a record number and a MAC that proves that the cluster issued it. The owner's
+// name, the expiry and the torrent are stored in the replicated table. This module also derives the secrets
+// of client keys.
 //
-//   bytes 0-3   number of the record, big-endian (never 0)
-//   bytes 4-19  the first 16 bytes of HMAC-SHA-256 by the cluster's ticket key, of "skep ticket", then the key's
-//               generation, the number and the expiry (4 bytes each, big-endian), and the info_hash or 20 zeros
+//   bytes 0-3   record number, big-endian (never 0)
+//   bytes 4-19  first 16 bytes of HMAC-SHA-256 under the cluster's passkey signing key, over
+//               "skep ticket", the key generation, the record number and the expiry (4 bytes each,
+//               big-endian), and the info_hash or 20 zero bytes
 //
-// Written in base64url without padding (RFC 4648, 5), the last two bits zero.
+// The encoding is unpadded base64url (RFC 4648, section 5), with the last two bits zero.
 
 import { createHmac } from 'node:crypto'
 
-export const TICKET_LENGTH = 27
+export const PASSKEY_LENGTH = 27
 export const MAC_BYTES = 16
 
-export type TicketFacts = {
-  /** Of the ticket keys that are in force. */
+export type PasskeyFields = {
+  /** The cluster's passkey signing key. */
   readonly key: Uint8Array
-  /** Of that key. */
+  /** Generation of the signing key. */
   readonly generation: number
-  /** Of the ticket's record. */
+  /** Number of the passkey's record. */
   readonly number: number
-  /** Unix time; 0: never. */
+  /** Unix time of expiry, or 0 if the passkey never expires. */
   readonly expirySeconds: number
-  /** Null: for all torrents. */
+  /** The torrent that the passkey is limited to. Null if it is valid for all torrents. */
   readonly infoHash: Uint8Array | null
 }
 
-export function ticketMac({ key, generation, number, expirySeconds, infoHash }: TicketFacts): Buffer {
-  const facts = Buffer.alloc(32)
-  facts.writeUInt32BE(generation >>> 0, 0)
-  facts.writeUInt32BE(number >>> 0, 4)
-  facts.writeUInt32BE(expirySeconds >>> 0, 8)
-  if (infoHash !== null) facts.set(infoHash, 12)
-  return createHmac('sha256', key).update('skep ticket').update(facts).digest().subarray(0, MAC_BYTES)
+export function passkeyMac({ key, generation, number, expirySeconds, infoHash }: PasskeyFields): Buffer {
+  const fields = Buffer.alloc(32)
+  fields.writeUInt32BE(generation >>> 0, 0)
+  fields.writeUInt32BE(number >>> 0, 4)
+  fields.writeUInt32BE(expirySeconds >>> 0, 8)
+  if (infoHash !== null) fields.set(infoHash, 12)
+  return createHmac('sha256', key).update('skep ticket').update(fields).digest().subarray(0, MAC_BYTES)
 }
 
-/** The ticket itself. */
-export function ticketText(facts: TicketFacts): string {
+/** Returns the passkey as it appears in an announce URL. */
+export function encodePasskey(fields: PasskeyFields): string {
   const bytes = Buffer.alloc(4 + MAC_BYTES)
-  bytes.writeUInt32BE(facts.number >>> 0, 0)
-  bytes.set(ticketMac(facts), 4)
+  bytes.writeUInt32BE(fields.number >>> 0, 0)
+  bytes.set(passkeyMac(fields), 4)
   return bytes.toString('base64url')
 }
 
-/** What a key's holder signs with: 32 bytes. */
+/** Derives the 32-byte signing secret of client key `number` from the cluster's secret. */
 export function keySecret(secret: Uint8Array, number: number): Buffer {
   const bytes = Buffer.alloc(4)
   bytes.writeUInt32BE(number >>> 0)

@@ -1,5 +1,5 @@
-// Every way into the tracker, alike: who announces or scrapes by it with a ticket or without one hears '' if
-// served, or why not. Refuses: to know what is right (ways.test.ts).
+// Test clients for every transport, behind one interface. Each announces or scrapes with or without a
+// passkey, and returns '' on success or the failure message. The expected results are in ways.test.ts.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -20,21 +20,21 @@ import { producerBuffers } from '../threads/producer.ts'
 import { packetBench } from '../udp/fuzz.ts'
 import { startWebFrontEnd } from '../ws/front-end.ts'
 
-export type Asker = {
-  /** Of the client, who is another one for each number. */
+export type TestClient = {
+  /** Identifies the client. Each number has its own address, port and peer ID. */
   readonly n: number
   readonly infoHash: Uint8Array<ArrayBuffer>
-  /** Null: none. */
+  /** The passkey, or null to send none. */
   readonly ticket: string | null
   readonly event?: 'stopped'
 }
-export type Door = {
+export type TransportFixture = {
   readonly replica: LocalReplica
   set(settings: Partial<Settings>): void
-  announce(asker: Asker): Promise<string>
-  scrape(asker: Asker): Promise<string>
+  announce(caller: TestClient): Promise<string>
+  scrape(caller: TestClient): Promise<string>
 }
-export type Way = (t: TestContext) => Promise<Door>
+export type OpenTransport = (t: TestContext) => Promise<TransportFixture>
 
 const peerId = (n: number): Uint8Array<ArrayBuffer> => new Uint8Array(20).fill(64 + n)
 const from = (n: number) => ({ 'x-forwarded-for': `8.8.8.${n}` })
@@ -44,24 +44,27 @@ const setting = (replica: LocalReplica) => ({
   set: (settings: Partial<Settings>) => replica.propose(settingsEntry(settings)),
 })
 
-/** `place`: path and first parameters of a request. */
+/** `urlPrefix` returns the path and the leading query parameters of a request. */
 const byHttp =
-  (place: (name: string, ticket: string | null) => string, headers: Record<string, string> = {}): Way =>
+  (
+    urlPrefix: (name: string, ticket: string | null) => string,
+    headers: Record<string, string> = {},
+  ): OpenTransport =>
   async (t) => {
     const { replica, port } = await front(t)
-    const ask = (name: string, { n, ticket }: Asker, query: string) =>
-      get(port, `${place(name, ticket)}${query}`, { headers: { ...from(n), ...headers } })
+    const send = (name: string, { n, ticket }: TestClient, query: string) =>
+      get(port, `${urlPrefix(name, ticket)}${query}`, { headers: { ...from(n), ...headers } })
     return {
       ...setting(replica),
-      async announce(asker) {
-        const { n, infoHash, event } = asker
+      async announce(caller) {
+        const { n, infoHash, event } = caller
         const ids = `info_hash=${percentEncode(infoHash)}&peer_id=${percentEncode(peerId(n))}`
         const query = `${ids}&port=${7000 + n}&left=1${event === undefined ? '' : `&event=${event}`}`
-        const reply = strictAnnounceReply((await ask('announce', asker, query)).body)
+        const reply = strictAnnounceReply((await send('announce', caller, query)).body)
         return reply.kind === 'announce' ? '' : reply.kind === 'failure' ? reply.reason : reply.kind
       },
-      async scrape(asker) {
-        const { body } = await ask('scrape', asker, `info_hash=${percentEncode(asker.infoHash)}`)
+      async scrape(caller) {
+        const { body } = await send('scrape', caller, `info_hash=${percentEncode(caller.infoHash)}`)
         const reply = strictScrapeReply(body)
         return reply.kind === 'scrape' ? '' : reply.kind === 'failure' ? reply.reason : reply.kind
       },
@@ -73,60 +76,60 @@ const inQuery = (name: string, ticket: string | null): string =>
 const inPath = (name: string, ticket: string | null): string =>
   ticket === null ? `/${name}?` : `/t/${ticket}/${name}?`
 
-/** `spell`: the message as JSON. */
+/** `serialize` encodes the message as JSON. */
 const byJson =
-  (spell: (message: object) => string): Way =>
+  (serialize: (message: object) => string): OpenTransport =>
   async (t) => {
     const { replica, port } = await front(t)
     const call = async (method: string, n: number, message: object): Promise<string> => {
       const headers = { 'Content-Type': 'application/json', ...from(n) }
       const path = `/skep.tracker.v1.Tracker/${method}`
-      const { status, body } = await get(port, path, { method: 'POST', headers, body: spell(message) })
-      const answer = JSON.parse(body.toString())
+      const { status, body } = await get(port, path, { method: 'POST', headers, body: serialize(message) })
+      const response = JSON.parse(body.toString())
       if (status === 200) return ''
-      assert.deepEqual([status, answer.code], [401, 'unauthenticated'], body.toString())
-      return answer.message
+      assert.deepEqual([status, response.code], [401, 'unauthenticated'], body.toString())
+      return response.message
     }
     const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
-    const shown = (ticket: string | null) => (ticket === null ? {} : { ticket })
+    const passkeyField = (ticket: string | null) => (ticket === null ? {} : { ticket })
     return {
       ...setting(replica),
       announce: ({ n, infoHash, ticket, event = 'none' }) => {
-        const who = { infoHash: hex(infoHash), peerId: hex(peerId(n)), port: 7000 + n, event }
-        return call('Announce', n, { ...who, ...shown(ticket) })
+        const peer = { infoHash: hex(infoHash), peerId: hex(peerId(n)), port: 7000 + n, event }
+        return call('Announce', n, { ...peer, ...passkeyField(ticket) })
       },
       scrape: ({ n, infoHash, ticket }) =>
-        call('Scrape', n, { infoHashes: [hex(infoHash)], ...shown(ticket) }),
+        call('Scrape', n, { infoHashes: [hex(infoHash)], ...passkeyField(ticket) }),
     }
   }
 
-const byGrpc: Way = async (t) => {
+const byGrpc: OpenTransport = async (t) => {
   const { replica, port } = await front(t)
   const client = createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
-  const told = (answer: Promise<unknown>): Promise<string> =>
-    answer.then(
+  const result = (response: Promise<unknown>): Promise<string> =>
+    response.then(
       () => '',
       (error) => ConnectError.from(error).rawMessage,
     )
   return {
     ...setting(replica),
     announce: ({ n, infoHash, ticket, event }) => {
-      const who = { infoHash, peerId: peerId(n), port: 7000 + n, event: event === undefined ? 0 : 2 }
-      return told(client.announce({ ...who, ticket: ticket ?? '' }, { headers: from(n) }))
+      const peer = { infoHash, peerId: peerId(n), port: 7000 + n, event: event === undefined ? 0 : 2 }
+      return result(client.announce({ ...peer, ticket: ticket ?? '' }, { headers: from(n) }))
     },
     scrape: ({ n, infoHash, ticket }) =>
-      told(client.scrape({ infoHashes: [infoHash], ticket: ticket ?? '' }, { headers: from(n) })),
+      result(client.scrape({ infoHashes: [infoHash], ticket: ticket ?? '' }, { headers: from(n) })),
   }
 }
 
-/** Publishes a torrent of its own, which makes the caller a seeder. */
-const byPublish: Way = async (t) => {
+/** Announces through the Publish RPC, which makes the caller a seeder. */
+const byPublish: OpenTransport = async (t) => {
   const { replica, port } = await front(t)
   const client = createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
-  const announce: Door['announce'] = async ({ n, infoHash, ticket, event }) => {
+  const announce: TransportFixture['announce'] = async ({ n, infoHash, ticket, event }) => {
     if (event !== undefined) {
-      const who = { infoHash, peerId: peerId(n), port: 7000 + n, event: 2, leftBytes: 0n }
-      return client.announce({ ...who, ticket: ticket ?? '' }, { headers: from(n) }).then(() => '')
+      const peer = { infoHash, peerId: peerId(n), port: 7000 + n, event: 2, leftBytes: 0n }
+      return client.announce({ ...peer, ticket: ticket ?? '' }, { headers: from(n) }).then(() => '')
     }
     const torrent = { infoHash, name: 'a film', sizeBytes: 1n, peerId: peerId(n), port: 7000 + n }
     return client.publish({ ...torrent, ticket: ticket ?? '' }, { headers: from(n) }).then(
@@ -134,7 +137,7 @@ const byPublish: Way = async (t) => {
       (error) => ConnectError.from(error).rawMessage,
     )
   }
-  const scrape: Door['scrape'] = ({ n, infoHash, ticket }) =>
+  const scrape: TransportFixture['scrape'] = ({ n, infoHash, ticket }) =>
     client.scrape({ infoHashes: [infoHash], ticket: ticket ?? '' }, { headers: from(n) }).then(
       () => '',
       (error) => ConnectError.from(error).rawMessage,
@@ -142,41 +145,41 @@ const byPublish: Way = async (t) => {
   return { ...setting(replica), announce, scrape }
 }
 
-/** `url`: what the client appends of its tracker's URL (BEP 41). */
+/** `url` returns the part of the tracker URL that the client appends to its announce (BEP 41). */
 const byUdp =
-  (url: (ticket: string) => string): Way =>
+  (url: (ticket: string) => string): OpenTransport =>
   async (t) => {
     const replica = new LocalReplica()
     t.after(() => replica.stop())
     const bench = packetBench(replica.buffers, { producer: replica.producer })
-    const ask = (request: Request, n: number): string => {
+    const send = (request: Request, n: number): string => {
       bench.packets.readSettings()
       const address = Uint8Array.of(8, 8, 8, n)
-      let answer = bench.handle(encodeRequest(request), address, 7000 + n)
-      if (answer === null) {
+      let response = bench.handle(encodeRequest(request), address, 7000 + n)
+      if (response === null) {
         bench.ring.publish()
         replica.turn()
-        answer = bench.resolve(APPLIED)
+        response = bench.resolve(APPLIED)
       }
-      const told = decodeAnswer(answer!, 4)
-      return told.kind === 'error' ? told.message : told.kind === request.kind ? '' : told.kind
+      const result = decodeAnswer(response!, 4)
+      return result.kind === 'error' ? result.message : result.kind === request.kind ? '' : result.kind
     }
     const connected = (n: number): bigint => {
       const connect = encodeRequest({ kind: 'connect', transactionId: 1 })
-      const answer = decodeAnswer(bench.handle(connect, Uint8Array.of(8, 8, 8, n), 7000 + n)!, 4)
-      return answer.kind === 'connect' ? answer.connectionId : 0n
+      const response = decodeAnswer(bench.handle(connect, Uint8Array.of(8, 8, 8, n), 7000 + n)!, 4)
+      return response.kind === 'connect' ? response.connectionId : 0n
     }
     return {
       ...setting(replica),
       async announce({ n, infoHash, ticket, event }) {
-        const who = { infoHash, peerId: peerId(n), port: 7000 + n, key: n, ip: 0, numWant: -1 }
+        const peer = { infoHash, peerId: peerId(n), port: 7000 + n, key: n, ip: 0, numWant: -1 }
         const amounts = { downloaded: 0n, left: 1n, uploaded: 0n, event: event === undefined ? 0 : 3 }
         const urlData = Buffer.from(ticket === null ? '/announce' : url(ticket))
         const ids = { kind: 'announce', connectionId: connected(n), transactionId: 2 } as const
-        return ask({ ...ids, ...who, ...amounts, urlData }, n)
+        return send({ ...ids, ...peer, ...amounts, urlData }, n)
       },
       async scrape({ n, infoHash }) {
-        return ask(
+        return send(
           { kind: 'scrape', connectionId: connected(n), transactionId: 2, infoHashes: [infoHash] },
           n,
         )
@@ -185,7 +188,7 @@ const byUdp =
   }
 
 const byWebSocket =
-  (place: (name: string, ticket: string | null) => string): Way =>
+  (urlPrefix: (name: string, ticket: string | null) => string): OpenTransport =>
   async (t) => {
     const replica = new LocalReplica()
     const { port1, port2 } = new MessageChannel()
@@ -199,32 +202,32 @@ const byWebSocket =
       await web.stop()
       await replica.stop()
     })
-    /** One for each client. */
+    /** One socket per client. */
     const sockets = new Map<number, WebSocket>()
-    const say = async ({ n, ticket }: Asker, message: object): Promise<string> => {
+    const exchange = async ({ n, ticket }: TestClient, message: object): Promise<string> => {
       let socket = sockets.get(n)
       if (socket === undefined) {
-        socket = new WebSocket(`ws://127.0.0.1:${port}${place('announce', ticket)}`, { headers: from(n) })
+        socket = new WebSocket(`ws://127.0.0.1:${port}${urlPrefix('announce', ticket)}`, { headers: from(n) })
         sockets.set(n, socket)
         t.after(() => socket?.terminate())
         await once(socket, 'open')
       }
       socket.send(JSON.stringify(message))
-      const [answer] = await once(socket, 'message')
-      return JSON.parse(String(answer))['failure reason'] ?? ''
+      const [response] = await once(socket, 'message')
+      return JSON.parse(String(response))['failure reason'] ?? ''
     }
     const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1')
     return {
       ...setting(replica),
-      announce: (asker) => {
-        const ids = { info_hash: text(asker.infoHash), peer_id: text(peerId(asker.n)) }
-        return say(asker, { action: 'announce', ...ids, left: 1, event: asker.event ?? 'started' })
+      announce: (caller) => {
+        const ids = { info_hash: text(caller.infoHash), peer_id: text(peerId(caller.n)) }
+        return exchange(caller, { action: 'announce', ...ids, left: 1, event: caller.event ?? 'started' })
       },
-      scrape: (asker) => say(asker, { action: 'scrape', info_hash: text(asker.infoHash) }),
+      scrape: (caller) => exchange(caller, { action: 'scrape', info_hash: text(caller.infoHash) }),
     }
   }
 
-export const WAYS: { readonly [name: string]: Way } = {
+export const TEST_TRANSPORTS: { readonly [name: string]: OpenTransport } = {
   'HTTP, in the query': byHttp(inQuery),
   'HTTP, in the path': byHttp(inPath),
   'HTTP, in the path, by the general parser': byHttp(inPath, { 'odd!name': 'x' }),
@@ -237,5 +240,5 @@ export const WAYS: { readonly [name: string]: Way } = {
   'WebSocket, in the query': byWebSocket(inQuery),
   'WebSocket, in the path': byWebSocket(inPath),
 }
-/** BEP 41 has no place for a ticket in a scrape. */
-export const scrapesWithTickets = (way: string): boolean => !way.startsWith('UDP')
+/** True if the transport can send a passkey with a scrape. BEP 41 covers only announces, so UDP cannot. */
+export const scrapesWithPasskeys = (transport: string): boolean => !transport.startsWith('UDP')

@@ -1,23 +1,30 @@
-// Tickets by every way into the tracker: one table of cases, and each way must come to what it says.
+// Runs one table of passkey cases against every transport.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addEntry, revokeEntry, rotateEntry } from '../swarm/credential-entry.ts'
 import { credentialKeys, credentialNamed } from '../swarm/credentials.ts'
 import type { Store } from '../swarm/store.ts'
-import { ANOTHER_TORRENT, CROWDED, INVALID, MISSING, MISSING_BY_UDP, REFUSALS } from './refusals.ts'
-import { ticketText } from './ticket.ts'
-import { type Door, scrapesWithTickets, WAYS } from './ways.case.ts'
+import {
+  AUTH_FAILURE_MESSAGES,
+  INVALID,
+  MISSING,
+  MISSING_OVER_UDP,
+  PASSKEY_PEER_LIMIT,
+  WRONG_TORRENT,
+} from './refusals.ts'
+import { encodePasskey } from './ticket.ts'
+import { scrapesWithPasskeys, TEST_TRANSPORTS, type TransportFixture } from './ways.case.ts'
 
-const HERE = new Uint8Array(20).fill(1)
-const ELSEWHERE = new Uint8Array(20).fill(2)
+const TORRENT = new Uint8Array(20).fill(1)
+const OTHER_TORRENT = new Uint8Array(20).fill(2)
 
-/** By the name of the ticket that is shown: what is said where tickets are optional, and where required. */
+/** Expected result code for each passkey, when passkeys are optional and when they are required. */
 const CASES: { readonly [ticket: string]: { optional: number; required: number } } = {
   none: { optional: 0, required: MISSING },
   'for all': { optional: 0, required: 0 },
   'for this torrent': { optional: 0, required: 0 },
-  'for another torrent': { optional: ANOTHER_TORRENT, required: ANOTHER_TORRENT },
+  'for another torrent': { optional: WRONG_TORRENT, required: WRONG_TORRENT },
   expired: { optional: INVALID, required: INVALID },
   revoked: { optional: INVALID, required: INVALID },
   'revoked, its place taken': { optional: INVALID, required: INVALID },
@@ -27,19 +34,19 @@ const CASES: { readonly [ticket: string]: { optional: number; required: number }
   'of a key long gone': { optional: INVALID, required: INVALID },
 }
 
-const textOf = (store: Store, name: string): string => {
+const passkeyOf = (store: Store, name: string): string => {
   const { number, expirySeconds, infoHash } = credentialNamed(store, 'ticket', name)!
   const { generation, ticketKey } = credentialKeys(store)
-  return ticketText({ key: ticketKey!, generation, number, expirySeconds, infoHash })
+  return encodePasskey({ key: ticketKey!, generation, number, expirySeconds, infoHash })
 }
 
-/** All the tickets of `CASES`, and one that lets in two peers at once. */
-function issue({ replica }: Door): { readonly [name: string]: string | null } {
+/** Issues the passkeys named in `CASES`, and one that is limited to two peers. */
+function issue({ replica }: TransportFixture): { readonly [name: string]: string | null } {
   const { store } = replica
   const add = (name: string, more: object = {}): string => {
     const spare = new Uint8Array(64).map((_, i) => i * 7 + 1)
     replica.propose(addEntry({ kind: 'ticket', name, madeSeconds: 1, mark: 1, spare, ...more }))
-    return textOf(store, name)
+    return passkeyOf(store, name)
   }
   const gone = add('gone')
   replica.propose(rotateEntry({ key: new Uint8Array(32).fill(5) }))
@@ -52,8 +59,8 @@ function issue({ replica }: Door): { readonly [name: string]: string | null } {
   return {
     none: null,
     'for all': all,
-    'for this torrent': add('here', { infoHash: HERE }),
-    'for another torrent': add('elsewhere', { infoHash: ELSEWHERE }),
+    'for this torrent': add('here', { infoHash: TORRENT }),
+    'for another torrent': add('elsewhere', { infoHash: OTHER_TORRENT }),
     expired: add('expired', { expirySeconds: 1_000_000_000 }),
     revoked: revoked[0]!,
     'revoked, its place taken': revoked[1]!,
@@ -67,39 +74,46 @@ function issue({ replica }: Door): { readonly [name: string]: string | null } {
 
 const MODES = ['off', 'optional', 'required'] as const
 
-for (const [way, open] of Object.entries(WAYS)) {
-  test(`${way}: who is served, who is not, and what is stored`, async (t) => {
+for (const [way, open] of Object.entries(TEST_TRANSPORTS)) {
+  test(`${way}: accepts or rejects each passkey in each mode, and stores only accepted peers`, async (t) => {
     let n = 0
     for (const mode of MODES) {
-      // A tracker for each: browsers that a milder mode let in are turned out at some moment of a stricter.
-      const door = await open(t)
-      const tickets = issue(door)
+      // Use a new tracker per mode. A stricter mode would evict WebSocket peers of the previous mode at an
+      // unpredictable time.
+      const fixture = await open(t)
+      const passkeys = issue(fixture)
       let stored = 0
-      door.set({ tickets: mode })
+      fixture.set({ tickets: mode })
       for (const [name, expected] of Object.entries(CASES)) {
-        const wanted = REFUSALS[mode === 'off' ? 0 : expected[mode]]
-        const asker = { n: ++n, infoHash: HERE, ticket: tickets[name]! }
+        const wanted = AUTH_FAILURE_MESSAGES[mode === 'off' ? 0 : expected[mode]]
+        const client = { n: ++n, infoHash: TORRENT, ticket: passkeys[name]! }
         if (wanted === '') stored++
-        assert.equal(await door.announce(asker), wanted, `${mode}: ${name}`)
-        assert.equal(door.replica.store.peerCount, stored, `${mode}: ${name}: what is stored`)
-        if (scrapesWithTickets(way))
-          assert.equal(await door.scrape(asker), wanted, `${mode}: ${name}: scrape`)
+        assert.equal(await fixture.announce(client), wanted, `${mode}: ${name}`)
+        assert.equal(fixture.replica.store.peerCount, stored, `${mode}: ${name}: what is stored`)
+        if (scrapesWithPasskeys(way))
+          assert.equal(await fixture.scrape(client), wanted, `${mode}: ${name}: scrape`)
       }
-      if (scrapesWithTickets(way)) continue
-      const wanted = mode === 'required' ? REFUSALS[MISSING_BY_UDP] : ''
-      assert.equal(await door.scrape({ n, infoHash: HERE, ticket: null }), wanted)
+      if (scrapesWithPasskeys(way)) continue
+      const wanted = mode === 'required' ? AUTH_FAILURE_MESSAGES[MISSING_OVER_UDP] : ''
+      assert.equal(await fixture.scrape({ n, infoHash: TORRENT, ticket: null }), wanted)
     }
   })
 
-  test(`${way}: a ticket lets in as many peers at once as it may, and another one when one leaves`, async (t) => {
-    const door = await open(t)
-    door.set({ tickets: 'required' })
-    const ticket = issue(door).two!
-    const say = (n: number, event?: 'stopped') =>
-      door.announce({ n, infoHash: HERE, ticket, ...(event === undefined ? {} : { event }) })
-    assert.deepEqual([await say(1), await say(2), await say(1)], ['', '', ''])
-    assert.deepEqual([await say(3), await say(3), await say(2)], [REFUSALS[CROWDED], REFUSALS[CROWDED], ''])
-    assert.deepEqual([await say(1, 'stopped'), await say(3), await say(1)], ['', '', REFUSALS[CROWDED]])
-    assert.equal(door.replica.store.peerCount, 2)
+  test(`${way}: enforces a passkey's peer limit and admits another peer after one stops`, async (t) => {
+    const fixture = await open(t)
+    fixture.set({ tickets: 'required' })
+    const ticket = issue(fixture).two!
+    const announce = (n: number, event?: 'stopped') =>
+      fixture.announce({ n, infoHash: TORRENT, ticket, ...(event === undefined ? {} : { event }) })
+    assert.deepEqual([await announce(1), await announce(2), await announce(1)], ['', '', ''])
+    assert.deepEqual(
+      [await announce(3), await announce(3), await announce(2)],
+      [AUTH_FAILURE_MESSAGES[PASSKEY_PEER_LIMIT], AUTH_FAILURE_MESSAGES[PASSKEY_PEER_LIMIT], ''],
+    )
+    assert.deepEqual(
+      [await announce(1, 'stopped'), await announce(3), await announce(1)],
+      ['', '', AUTH_FAILURE_MESSAGES[PASSKEY_PEER_LIMIT]],
+    )
+    assert.equal(fixture.replica.store.peerCount, 2)
   })
 }

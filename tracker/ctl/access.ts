@@ -1,5 +1,5 @@
-// skep ctl access: the lists of allowed and denied torrents, and of denied networks, as they are in force in
-// the cluster. Refuses: a list with any line that is none; nothing is changed then.
+// Implements `skep ctl access`, which shows and changes the cluster's torrent allow list, torrent deny list
+// and denied networks. If any entry is invalid, nothing is changed.
 
 import { readFileSync } from 'node:fs'
 import { UsageError } from '@skep/cli/command.ts'
@@ -8,11 +8,17 @@ import { suggestion } from '@skep/cli/nearest.ts'
 import { formatNetwork } from '@skep/wire/network.ts'
 import { AccessList, AccessOperation } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { counted } from '@skep/wire/words.ts'
-import { type Entry, INFO_HASH, infoHashes, NETWORK, readInfoHashes } from '../access/info-hash-list.ts'
-import type { Asked, Call } from './asked.ts'
+import {
+  INFO_HASH,
+  infoHashes,
+  type ListEntryType,
+  NETWORK,
+  readInfoHashes,
+} from '../access/info-hash-list.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 import { toJson } from './table.ts'
 
-export const ACCESS_CALLS: readonly Call[] = [
+export const ACCESS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'access',
     summary: 'The lists of allowed and denied torrents, and of denied networks.',
@@ -42,7 +48,7 @@ const OPERATIONS: Readonly<Record<string, AccessOperation>> = {
 }
 
 async function access(
-  { client, json, options, print }: Asked,
+  { client, json, options, print }: CtlContext,
   listName: string,
   action: string,
   ...words: string[]
@@ -53,16 +59,16 @@ async function access(
       `access ${listName}: allow, deny or networks${suggestion(listName, Object.keys(LISTS))}`,
     )
   if (action === 'list') {
-    const answer = await client.getAccess({ list })
+    const response = await client.getAccess({ list })
     const networks = list === AccessList.NETWORKS
-    const hashes = answer.infoHashes.map((hash) =>
+    const hashes = response.infoHashes.map((hash) =>
       networks ? formatNetwork(hash) : Buffer.from(hash).toString('hex'),
     )
     if (json)
       return print(
         JSON.stringify(
           {
-            ...{ list: listName, active: answer.active, revision: answer.revision },
+            ...{ list: listName, active: response.active, revision: response.revision },
             ...(networks ? { networks: hashes } : { infoHashes: hashes }),
           },
           null,
@@ -70,7 +76,7 @@ async function access(
         ),
       ) as undefined
     print(
-      `# ${listName} list ${answer.active ? 'in force' : 'off'}, ${counted(hashes.length, 'entry', 'entries')}, revision ${answer.revision}`,
+      `# ${listName} list ${response.active ? 'in force' : 'off'}, ${counted(hashes.length, 'entry', 'entries')}, revision ${response.revision}`,
     )
     for (const hash of hashes) print(hash)
     return
@@ -91,15 +97,15 @@ async function access(
     options.revision === undefined
       ? {}
       : { expectedRevision: wholeNumber('--revision', String(options.revision)) }
-  const answer = await client.changeAccess({ list, operation, infoHashes: split(hashes), ...revision })
-  if (json) print(toJson('access', answer))
+  const response = await client.changeAccess({ list, operation, infoHashes: split(hashes), ...revision })
+  if (json) print(toJson('access', response))
   else
     print(
-      `${listName} list ${answer.active ? 'in force' : 'off'}: ${counted(answer.entries, 'entry', 'entries')}, revision ${answer.revision}`,
+      `${listName} list ${response.active ? 'in force' : 'off'}: ${counted(response.entries, 'entry', 'entries')}, revision ${response.revision}`,
     )
 }
 
-function hashesOfWords(action: string, words: readonly string[], of: Entry): Uint8Array {
+function hashesOfWords(action: string, words: readonly string[], of: ListEntryType): Uint8Array {
   if (words.length === 0) throw new UsageError(`access ... ${action} needs ${of.noun}`)
   const hex = words.map((word) => {
     const hash = of.read(word)
@@ -114,7 +120,7 @@ function hashesOfWords(action: string, words: readonly string[], of: Entry): Uin
   return infoHashes(hex).bytes
 }
 
-function hashesOfFile(words: readonly string[], of: Entry): Uint8Array {
+function hashesOfFile(words: readonly string[], of: ListEntryType): Uint8Array {
   const [path, ...more] = words
   if (path === undefined || more.length > 0)
     throw new UsageError('access ... replace needs one file; - is standard input')

@@ -1,21 +1,21 @@
-// Announce URLs as tiers: what is printed is what clients and torrents take.
+// Tests the announce URL tiers and DNS records that `skep ctl announce-list` prints.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { placeOf, placesOf, recordsOf, tiersOf } from './announce-list.ts'
+import { memberEndpoints, parseAnnounceEndpoint, recordsOf, tiersOf } from './announce-list.ts'
 import { statusTable } from './table.ts'
 
 const PORTS = { udp: 6969, http: 8168 }
 
-test('each replica is a tier of its own, so that a client whose replica is gone finds the next one', () => {
+test('each replica and protocol gets its own tier', () => {
   const members = ['10.0.0.1:5560', '10.0.0.2:5560', 'c.example:5561'].map((address, i) => ({
     id: BigInt(i + 1),
     name: `r${i}`,
     address,
   }))
-  assert.deepEqual(tiersOf(placesOf({ members, memberId: 1n }, PORTS)), [
+  assert.deepEqual(tiersOf(memberEndpoints({ members, memberId: 1n }, PORTS)), [
     ['udp://10.0.0.1:6969/announce'],
     ['udp://10.0.0.2:6969/announce'],
     ['udp://c.example:6969/announce'],
@@ -28,22 +28,22 @@ test('each replica is a tier of its own, so that a client whose replica is gone 
   ])
 })
 
-test('records of BEP 34: one for each name, with all ports of its replicas', () => {
-  const places = ['t.example', 't.example:7000:8168', 'u.example', '192.0.2.1', '2001:db8::1'].map((text) =>
-    placeOf(text, PORTS),
+test('each host name gets one BEP 34 record with all of its ports', () => {
+  const endpoints = ['t.example', 't.example:7000:8168', 'u.example', '192.0.2.1', '2001:db8::1'].map(
+    (text) => parseAnnounceEndpoint(text, PORTS),
   )
   assert.deepEqual(
-    [...recordsOf(places)],
+    [...recordsOf(endpoints)],
     [
       ['t.example', 'BITTORRENT UDP:6969 UDP:7000 TCP:8168'],
       ['u.example', 'BITTORRENT UDP:6969 TCP:8168'],
     ],
   )
-  assert.equal(recordsOf(places, 'udp').get('u.example'), 'BITTORRENT UDP:6969')
-  assert.equal(recordsOf(places, 'http').get('u.example'), 'BITTORRENT TCP:8168')
+  assert.equal(recordsOf(endpoints, 'udp').get('u.example'), 'BITTORRENT UDP:6969')
+  assert.equal(recordsOf(endpoints, 'http').get('u.example'), 'BITTORRENT TCP:8168')
 })
 
-test('replicas of one machine have ports of their own, whichever of them is asked', () => {
+test('replicas on one host get distinct ports, regardless of which one is queried', () => {
   const members = [5560, 5570, 5580].map((port, i) => ({
     id: BigInt(i + 1),
     name: `r${i}`,
@@ -55,23 +55,26 @@ test('replicas of one machine have ports of their own, whichever of them is aske
     'udp://127.0.0.1:6989/announce',
   ]
   assert.deepEqual(
-    tiersOf(placesOf({ members: members.toReversed(), memberId: 1n }, PORTS), 'udp').flat(),
+    tiersOf(memberEndpoints({ members: members.toReversed(), memberId: 1n }, PORTS), 'udp').flat(),
     udp,
   )
-  assert.deepEqual(tiersOf(placesOf({ members, memberId: 2n }, { udp: 6979, http: 8178 }), 'udp').flat(), udp)
+  assert.deepEqual(
+    tiersOf(memberEndpoints({ members, memberId: 2n }, { udp: 6979, http: 8178 }), 'udp').flat(),
+    udp,
+  )
 })
 
-test('where HTTP is taken by TLS alone, URLs say so', () => {
-  const place = placeOf('t0.example.org', { ...PORTS, secure: true })
-  assert.deepEqual(tiersOf([place]).flat(), [
+test('URLs use https and wss when TLS is required', () => {
+  const endpoint = parseAnnounceEndpoint('t0.example.org', { ...PORTS, secure: true })
+  assert.deepEqual(tiersOf([endpoint]).flat(), [
     'udp://t0.example.org:6969/announce',
     'https://t0.example.org:8168/announce',
     'wss://t0.example.org:8168/announce',
   ])
 })
 
-test('hosts are told with their ports, in any family; what is none is refused by name', () => {
-  const url = (text: string): string => tiersOf([placeOf(text, PORTS)], 'udp')[0]![0]!
+test('parses host names and IP addresses with optional ports, and rejects malformed ones', () => {
+  const url = (text: string): string => tiersOf([parseAnnounceEndpoint(text, PORTS)], 'udp')[0]![0]!
   assert.equal(url('t0.example.org'), 'udp://t0.example.org:6969/announce')
   assert.equal(url('192.0.2.1:7000:7001'), 'udp://192.0.2.1:7000/announce')
   assert.equal(url('2001:db8::1'), 'udp://[2001:db8::1]:6969/announce')
@@ -89,11 +92,11 @@ test('hosts are told with their ports, in any family; what is none is refused by
     't0,t1',
   ]
   for (const wrong of ['t0:7000', 'udp://t0', 't0:0:1', 't0:99999:1', '', ...noHosts])
-    assert.throws(() => placeOf(wrong, PORTS), /is neither a host nor/)
+    assert.throws(() => parseAnnounceEndpoint(wrong, PORTS), /is neither a host nor/)
 })
 
-test('status shows the announce URLs, a tier each, at the ports that are really taken', () => {
-  const told = (addresses: string[], udpPort: number): string =>
+test('status lists the announce URL tiers with the ports actually in use', () => {
+  const statusText = (addresses: string[], udpPort: number): string =>
     statusTable(
       create(StatusResponseSchema, {
         ...{ udpPort, httpPort: 9168 },
@@ -103,7 +106,7 @@ test('status shows the announce URLs, a tier each, at the ports that are really 
         },
       }),
     )
-  const lines = told(['10.0.0.1:5560', '10.0.0.2:5560'], 7969).split('\n').slice(-6)
+  const lines = statusText(['10.0.0.1:5560', '10.0.0.2:5560'], 7969).split('\n').slice(-6)
   assert.deepEqual(
     lines.map((line) => line.replace(/^announce|^ /, '').trim()),
     [
@@ -115,6 +118,6 @@ test('status shows the announce URLs, a tier each, at the ports that are really 
       'tier 6: ws://10.0.0.2:9168/announce',
     ],
   )
-  assert.match(told([''], 7969), /announce +UDP port 7969, HTTP port 9168; skep ctl announce-list HOST/)
-  assert.doesNotMatch(told(['10.0.0.1:5560'], 0), /announce/)
+  assert.match(statusText([''], 7969), /announce +UDP port 7969, HTTP port 9168; skep ctl announce-list HOST/)
+  assert.doesNotMatch(statusText(['10.0.0.1:5560'], 0), /announce/)
 })

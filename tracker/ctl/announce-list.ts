@@ -1,15 +1,15 @@
-// skep ctl announce-list: what belongs into a torrent or a client, one URL a tier and replica. Clients stay
-// with the address that they once looked up: by UDP most of them never ask the second address of a name, so
-// only URLs that name replicas one by one lead to a living one. Refuses: to guess names that the outside has
-// for a replica; it prints what replicas call each other unless it is told better.
+// Implements `skep ctl announce-list`, which prints announce URLs for a torrent or client, one tier per
+// replica and protocol (BEP 12). Clients keep the address they first resolved, and most UDP clients never try
+// a host name's second address, so failover needs a separate URL for each replica. Without host arguments,
+// the replicas' internal addresses are used.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
 import type { StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type Runs, trackerRecord } from '@skep/wire/tracker-records.ts'
-import { type Asked, type Call, KEYS } from './asked.ts'
+import { type CtlContext, type CtlSubcommand, KEYS } from './asked.ts'
 
-export const ANNOUNCE_LIST_CALLS: readonly Call[] = [
+export const ANNOUNCE_LIST_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'announce-list',
     summary: 'Announce URLs as tiers, one for each replica, to paste into a client or a .torrent.',
@@ -35,18 +35,18 @@ export const ANNOUNCE_LIST_CALLS: readonly Call[] = [
   },
 ]
 
-/** So long name servers keep a record. */
-const RECORD_SECONDS = 3600
+/** TTL of the printed DNS records. */
+const RECORD_TTL_SECONDS = 3600
 
-/** `secure`: HTTP and WebSockets by TLS alone. */
+/** A replica's client ports. `secure` means that HTTP and WebSocket require TLS. */
 export type Ports = { readonly udp: number; readonly http: number; readonly secure?: boolean }
-export type Place = Ports & { readonly host: string }
+export type AnnounceEndpoint = Ports & { readonly host: string }
 type Member = { readonly id: bigint; readonly name: string; readonly address: string }
-/** What a replica says of its cluster. */
-type Known = { readonly members: readonly Member[]; readonly memberId: bigint }
+/** The cluster membership as reported by one replica. */
+type Membership = { readonly members: readonly Member[]; readonly memberId: bigint }
 
 async function announceList(
-  { client, configured, json, options, print, note }: Asked,
+  { client, configured, json, options, print, note }: CtlContext,
   ...hosts: string[]
 ): Promise<number | undefined> {
   const { udpPort: udp, httpPort: http } = configured.config
@@ -54,12 +54,12 @@ async function announceList(
   const only = options.only as Protocol | undefined
   if (only !== undefined && !PROTOCOLS.includes(only))
     throw new UsageError(`--only is udp, http or ws, not "${only}"`)
-  let places = hosts.map((host) => placeOf(host, ports))
+  let endpoints = hosts.map((host) => parseAnnounceEndpoint(host, ports))
   if (hosts.length === 0) {
     const status = await client.status({})
-    // By its own word, unless it is of a version that does not say so.
-    places = placesOf(status.raft, status.udpPort === 0 ? ports : portsOf(status))
-    if (places.length === 0) {
+    // Use the ports that the replica reports. Older versions do not report them.
+    endpoints = memberEndpoints(status.raft, status.udpPort === 0 ? ports : portsOf(status))
+    if (endpoints.length === 0) {
       note(
         'this replica knows no address that others reach it by: name the hosts, skep ctl announce-list HOST...',
       )
@@ -67,27 +67,27 @@ async function announceList(
     }
   }
   if (options.dns === true) {
-    const records = recordsOf(places, only)
+    const records = recordsOf(endpoints, only)
     if (records.size === 0)
       throw new UsageError('--dns is for names of hosts: addresses have no such records')
-    const lines = [...records].map(([host, record]) => `${host}. ${RECORD_SECONDS} IN TXT "${record}"`)
+    const lines = [...records].map(([host, record]) => `${host}. ${RECORD_TTL_SECONDS} IN TXT "${record}"`)
     print(json ? JSON.stringify(Object.fromEntries(records), null, 2) : lines.join('\n'))
     note(
       'Clients that heed it announce nowhere else at these hosts: name every port on which a tracker runs.',
     )
     return undefined
   }
-  const tiers = tiersOf(places, only)
-  // A line between two URLs is what clients take for the next tier.
+  const tiers = tiersOf(endpoints, only)
+  // Clients treat a blank line between URLs as a tier separator.
   print(
     json ? JSON.stringify({ announce: tiers[0]![0], 'announce-list': tiers }, null, 2) : tiers.join('\n\n'),
   )
-  for (const line of notes(places)) note(line)
+  for (const line of notes(endpoints)) note(line)
   return undefined
 }
 
-/** `host`, `host:udp:http`, `[v6]`, `[v6]:udp:http`. */
-export function placeOf(text: string, ports: Ports): Place {
+/** Parses `host`, `host:udp:http`, `[v6]` or `[v6]:udp:http`. Throws `UsageError`. */
+export function parseAnnounceEndpoint(text: string, ports: Ports): AnnounceEndpoint {
   const m = /^(\[[0-9a-fA-F:.]+\]|[^[\]:]+)(?::(\d{1,5}):(\d{1,5}))?$/.exec(text)
   const bare = m === null && /^[0-9a-fA-F:.]*:[0-9a-fA-F:.]*$/.test(text) ? `[${text}]` : undefined
   const [udp, http] = [m?.[2] ?? ports.udp, m?.[3] ?? ports.http].map(Number) as [number, number]
@@ -98,34 +98,34 @@ export function placeOf(text: string, ports: Ports): Place {
 }
 
 /**
- * As clients take it, international names in ASCII; undefined for what nobody can look up: it is pasted
- * unread.
+ * Returns the normalized host, with international names in Punycode, or undefined if it is invalid.
+ * Validation is strict because the output is pasted unchecked.
  */
 function hostOf(text: string): string | undefined {
   if (!/^(\[.*\]|[\p{L}\p{M}\p{N}._-]+)$/u.test(text)) return undefined
   const url = URL.parse(`http://${text}`)
-  // Short forms of IPv4 such as 10.1 are read by some clients only.
+  // Reject abbreviated IPv4 addresses such as 10.1, which only some clients accept.
   return url === null || (/^[\d.]+$/.test(text) && url.hostname !== text) ? undefined : url.hostname
 }
 
-/** Of the replica that was asked. */
+/** Returns the client ports from a replica's status. */
 export const portsOf = (status: Pick<StatusResponse, 'udpPort' | 'httpPort' | 'httpsOnly'>): Ports => ({
   ...{ udp: status.udpPort, http: status.httpPort, secure: status.httpsOnly },
 })
 
 /**
- * `ports`: of the replica that was asked. Replicas of one host have theirs moved as their replica ports are,
- * as skep start --replicas does.
+ * Returns the client endpoints of all members. `ports` are those of the queried replica. Members on the same
+ * host are assumed to have all ports shifted by the same offset, as with `skep start --replicas`.
  */
-export function placesOf(raft: Known | undefined, ports: Ports): Place[] {
+export function memberEndpoints(raft: Membership | undefined, ports: Ports): AnnounceEndpoint[] {
   const { members, memberId } = raft ?? { members: [], memberId: 0n }
   const own = split(members.find((m) => m.id === memberId)?.address ?? '')
   const named = [...members].sort((a, b) => (a.name < b.name ? -1 : 1))
   return named.flatMap(({ address }) => {
     const at = split(address)
     if (at === null) return []
-    const moved = own !== null && own.host === at.host ? at.port - own.port : 0
-    return [{ ...ports, host: at.host, udp: ports.udp + moved, http: ports.http + moved }]
+    const offset = own !== null && own.host === at.host ? at.port - own.port : 0
+    return [{ ...ports, host: at.host, udp: ports.udp + offset, http: ports.http + offset }]
   })
 }
 
@@ -137,18 +137,18 @@ const split = (address: string): { host: string; port: number } | null => {
 const PROTOCOLS = ['udp', 'http', 'ws'] as const
 type Protocol = (typeof PROTOCOLS)[number]
 
-export const tiersOf = (places: readonly Place[], only?: Protocol): string[][] =>
+export const tiersOf = (endpoints: readonly AnnounceEndpoint[], only?: Protocol): string[][] =>
   PROTOCOLS.filter((protocol) => (only ?? protocol) === protocol).flatMap((protocol) =>
-    places.map(({ host, udp, http, secure }) => [
+    endpoints.map(({ host, udp, http, secure }) => [
       protocol === 'udp'
         ? `udp://${host}:${udp}/announce`
         : `${protocol}${secure ? 's' : ''}://${host}:${http}/announce`,
     ]),
   )
 
-/** Of each host that is a name, the text of its TXT record (BEP 34). */
-export function recordsOf(places: readonly Place[], only?: Protocol): Map<string, string> {
-  const named = places.filter(({ host }) => !/^\[|^[\d.]+$/.test(host))
+/** Returns the BEP 34 TXT record for each host name. IP addresses are skipped. */
+export function recordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protocol): Map<string, string> {
+  const named = endpoints.filter(({ host }) => !/^\[|^[\d.]+$/.test(host))
   const ports = (protocol: Runs['protocol'], of: readonly number[]): Runs[] =>
     [...new Set(of)].map((port) => ({ protocol, port }))
   return new Map(
@@ -172,11 +172,11 @@ export function recordsOf(places: readonly Place[], only?: Protocol): Map<string
   )
 }
 
-const NEAR =
+const LOCAL_HOST =
   /^(localhost|127\.|10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.|169\.254\.|.*\.(svc|local|internal)$|\[::1\]|\[f[cde])/
 
-function notes(places: readonly Place[]): string[] {
-  const near = places.find(({ host }) => NEAR.test(host) || !/[.:]/.test(host))
+function notes(endpoints: readonly AnnounceEndpoint[]): string[] {
+  const near = endpoints.find(({ host }) => LOCAL_HOST.test(host) || !/[.:]/.test(host))
   return [
     ...(near === undefined
       ? []

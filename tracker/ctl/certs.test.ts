@@ -1,4 +1,4 @@
-// skep ctl certs, and skep ctl by https with what it made.
+// Tests `skep ctl certs`, and `skep ctl` over HTTPS with the generated certificates.
 
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
@@ -26,7 +26,7 @@ async function ctl(...args: string[]): Promise<{ code: number; out: string; err:
   return { code, out, err }
 }
 
-test('an authority is made once and used again, keys are for their owner alone', async (t) => {
+test('the CA is created once and reused, and private keys have mode 0600', async (t) => {
   const folder = folderOf(t)
   const { out } = await ctl('certs', '--out', folder, 'r0', 'localhost', '--json')
   const { ca, certificates } = JSON.parse(out)
@@ -42,14 +42,14 @@ test('an authority is made once and used again, keys are for their owner alone',
   assert.equal(issued.subjectAltName, 'DNS:r1, IP Address:10.0.0.2')
   for (const name of ['ca', 'r0', 'r1'])
     assert.equal(statSync(join(folder, `${name}.key`)).mode & 0o777, 0o600)
-  // Half of an authority is not made whole by another one.
+  // If only one of the CA's files exists, it must not be replaced by a new CA.
   rmSync(join(folder, 'ca.key'))
   await assert.rejects(ctl('certs', '--out', folder, 'r0'), /ca\.crt is there without its other half/)
   await assert.rejects(ctl('certs', '--out', folder, 'r0', 'a b'), /"a b" is no host name/)
   assert.equal(readFileSync(ca, 'utf8'), authority)
 })
 
-test('the control API by https: the right authority, the certificate itself, and each wrong one', async (t) => {
+test('HTTPS works with the right CA or a pinned certificate, and explains each TLS failure', async (t) => {
   const folder = folderOf(t)
   await ctl('certs', '--out', folder, 'localhost', 'r0')
   await ctl('certs', '--out', join(folder, 'other'), 'localhost')
@@ -71,7 +71,7 @@ test('the control API by https: the right authority, the certificate itself, and
     return String(server.port)
   }
   const [local, r0, plain] = [await serve('localhost'), await serve('r0'), await serve(null)]
-  // Whoever gets as far as the token is through.
+  // A token error proves that the TLS handshake succeeded.
   const through = /does not take the token/
   const cases: [port: string, ca: string, says: RegExp][] = [
     [local, at('ca.crt'), through],

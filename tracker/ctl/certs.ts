@@ -1,20 +1,20 @@
-// skep ctl certs: an authority of one's own and certificates by it, for trying TLS out at home and between
-// replicas, with nothing else installed. Refuses: to replace an authority that devices may trust already; to
-// be more than that: who has a public name has a public authority.
+// Implements `skep ctl certs`, which creates a private CA and issues certificates from it without external
+// tools. They are meant for trying out TLS and for replica-to-replica connections; public hosts should use a
+// public CA. An existing CA is never replaced, because devices may already trust it.
 
 import { chmodSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { join } from 'node:path'
 import { Authority, type KeyPair, makeAuthority } from '@skep/cli/authority.ts'
 import { UsageError } from '@skep/cli/command.ts'
-import type { Asked, Call } from './asked.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 
-const AUTHORITY_DAYS = 3650
-/** The most that Apple's devices take is 825. */
+const CA_DAYS = 3650
+/** Certificate lifetime. Apple devices accept at most 825 days. */
 const DAYS = 397
 const NAME = /^(\*\.)?[a-z0-9_]([a-z0-9_-]{0,62})(\.[a-z0-9_-]{1,63})*$/i
 
-export const CERTS_CALLS: readonly Call[] = [
+export const CERTS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'certs',
     summary: 'Make certificates by an authority of your own, for trying TLS out and for replicas.',
@@ -26,14 +26,14 @@ export const CERTS_CALLS: readonly Call[] = [
   },
 ]
 
-async function certs({ options, json, print }: Asked, ...words: string[]): Promise<undefined> {
+async function certs({ options, json, print }: CtlContext, ...words: string[]): Promise<undefined> {
   if (typeof options.out !== 'string') throw new UsageError('certs: --out FOLDER is missing')
-  const wanted = words.map(namesOf)
+  const requested = words.map(namesOf)
   const folder = options.out
   mkdirSync(folder, { recursive: true, mode: 0o700 })
   const ca = join(folder, 'ca.crt')
-  const { authority, made } = authorityIn(folder)
-  const written = wanted.map((names) => {
+  const { authority, made } = loadOrCreateCa(folder)
+  const written = requested.map((names) => {
     const path = join(folder, names[0]!.replace('*', '_').replaceAll(':', '-'))
     const files = { cert: `${path}.crt`, key: `${path}.key` }
     write(files, authority.issue({ names, days: DAYS }))
@@ -61,7 +61,7 @@ Who trusts ${ca} believes them:
                browsers believe it then, other apps only where their makers allowed that
 Keep ca.key to yourself: with it anybody can pretend to be any site to these devices.`
 
-/** What one certificate is for. */
+/** Parses the comma-separated names of one certificate. */
 function namesOf(word: string): readonly string[] {
   const names = word.split(',').filter((name) => name !== '')
   for (const name of names.length === 0 ? [''] : names)
@@ -73,18 +73,15 @@ function namesOf(word: string): readonly string[] {
   return names.includes('localhost') ? [...new Set([...names, '127.0.0.1', '::1'])] : names
 }
 
-function authorityIn(folder: string): { authority: Authority; made: boolean } {
+function loadOrCreateCa(folder: string): { authority: Authority; made: boolean } {
   const files = { cert: join(folder, 'ca.crt'), key: join(folder, 'ca.key') }
-  const there = [files.cert, files.key].filter((path) => existsSync(path))
-  if (there.length === 1)
+  const existing = [files.cert, files.key].filter((path) => existsSync(path))
+  if (existing.length === 1)
     throw new UsageError(
-      `certs: ${there[0]} is there without its other half; put that back, or take this one away`,
+      `certs: ${existing[0]} is there without its other half; put that back, or take this one away`,
     )
-  if (there.length === 0) {
-    const authority = makeAuthority(
-      `Skep development ${new Date().toISOString().slice(0, 10)}`,
-      AUTHORITY_DAYS,
-    )
+  if (existing.length === 0) {
+    const authority = makeAuthority(`Skep development ${new Date().toISOString().slice(0, 10)}`, CA_DAYS)
     write(files, authority.pair)
     return { authority, made: true }
   }
@@ -96,7 +93,7 @@ function authorityIn(folder: string): { authority: Authority; made: boolean } {
   }
 }
 
-/** Whole or not at all, as a replica may be looking: the key first. */
+/** Writes the key and then the certificate, each atomically, because a replica may be watching the files. */
 function write(files: KeyPair, pair: KeyPair): void {
   for (const part of ['key', 'cert'] as const) {
     const path = `${files[part]}.new`

@@ -1,25 +1,25 @@
-// A client of the control API with its token. Refuses: retrying what may have been done; only a wrong token
-// is followed by the next one, while keys are being replaced: a stream that is long is sent once, with the
-// token that the call before it has found. What only the leader does goes on to it (leader.ts).
+// Authenticated client for the control API. It never retries a request that may have taken effect. During key
+// rotation, a rejected token is retried with the next one. Client-streaming calls are sent only once, with
+// the token that last worked. Leader-only calls are forwarded to the leader (leader.ts).
 
 import type { AgentOptions } from 'node:https'
 import { type Client, Code, ConnectError, createClient, type Interceptor } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { toTheLeader } from './leader.ts'
+import { forwardToLeader } from './leader.ts'
 
 export type ClusterClient = Client<typeof Cluster>
 
 /**
- * `url`: such as `http://127.0.0.1:8169`; `tokens`: the one in use first; `secure`: whom to believe by https.
- * Calls reject with ConnectError.
+ * Creates a client for a URL such as `http://127.0.0.1:8169`. `tokens` lists the active token first, and
+ * `secure` holds the TLS trust options. Calls reject with `ConnectError`.
  */
 export function clusterClient(
   url: string,
   tokens: readonly string[],
   secure: AgentOptions | null = null,
 ): ClusterClient {
-  const interceptors: Interceptor[] = [toTheLeader(() => client.status({})), bearer(tokens)]
+  const interceptors: Interceptor[] = [forwardToLeader(() => client.status({})), bearer(tokens)]
   const more = secure === null ? {} : { nodeOptions: secure }
   const client: ClusterClient = createClient(
     Cluster,
@@ -28,7 +28,10 @@ export function clusterClient(
   return client
 }
 
-/** Sends a token with each call; the next one if it is wrong, and then stays with that. */
+/**
+ * Returns an interceptor that adds a bearer token. If the token is rejected, it tries the next one and keeps
+ * using the one that works.
+ */
 export function bearer(tokens: readonly string[]): Interceptor {
   let inUse = 0
   return (next) => async (request) => {
@@ -40,7 +43,7 @@ export function bearer(tokens: readonly string[]): Interceptor {
     for (let tried = 1; ; tried++) {
       request.header.set('authorization', `Bearer ${tokens[inUse] ?? ''}`)
       try {
-        return await next(request.stream ? { ...request, message: again(messages) } : request)
+        return await next(request.stream ? { ...request, message: replay(messages) } : request)
       } catch (error) {
         const wrong = error instanceof ConnectError && error.code === Code.Unauthenticated
         if (!wrong || tried >= tokens.length) throw error
@@ -50,6 +53,6 @@ export function bearer(tokens: readonly string[]): Interceptor {
   }
 }
 
-async function* again<T>(messages: readonly T[]): AsyncGenerator<T> {
+async function* replay<T>(messages: readonly T[]): AsyncGenerator<T> {
   yield* messages
 }

@@ -1,4 +1,4 @@
-// skep ctl for tickets, keys and tokens, as a person types it: what is printed, and what is said of slips.
+// Tests the output and error messages of the `skep ctl` subcommands for passkeys, keys and tokens.
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
@@ -8,43 +8,43 @@ import { ctlCommand } from '../ctl.ts'
 
 const status = { udpPort: 6969, httpPort: 8168 }
 
-/** Types a command; stdout and stderr apart. */
-async function typing(t: TestContext) {
+/** Returns a function that runs a command line and captures its stdout, stderr and exit code. */
+async function commandRunner(t: TestContext) {
   const { port } = await world(t, { status })
   return async (line: string, token = ROOT) => {
-    const said = { out: '', err: '', code: 0 }
-    said.code = await ctlCommand([...line.split(' '), `--control-port=${port}`], {
+    const result = { out: '', err: '', code: 0 }
+    result.code = await ctlCommand([...line.split(' '), `--control-port=${port}`], {
       environment: { SKEP_TOKEN: token },
       out: (text) => {
-        said.out += text
+        result.out += text
       },
       err: (text) => {
-        said.err += text
+        result.err += text
       },
     }).catch((error: { exitCode?: number; message: string }) => {
-      said.err += error.message
+      result.err += error.message
       return error.exitCode ?? -1
     })
-    return said
+    return result
   }
 }
 
-test('a new ticket is printed as URLs that carry it, and shown again; the list tells of it', async (t) => {
-  const type = await typing(t)
-  const { out } = await type('tickets add ada --expires 30d --peers 3 --json')
+test('a new passkey is printed as announce URLs, and can be shown, listed and revoked', async (t) => {
+  const run = await commandRunner(t)
+  const { out } = await run('tickets add ada --expires 30d --peers 3 --json')
   const { ticket, announce, 'announce-list': tiers } = JSON.parse(out)
   assert.equal(announce, `http://127.0.0.1:8168/t/${ticket}/announce`)
   assert.deepEqual(tiers, [[announce], [`udp://127.0.0.1:6969/announce?t=${ticket}`]])
-  assert.equal((await type('tickets show ada')).out, `${tiers.join('\n\n')}\n`)
-  assert.match((await type('tickets')).out, /^name .*\nada +all +in 29d23h +0 of 3 +0 B +0 B +- +never\n$/)
-  assert.match((await type('tickets revoke adda')).err, /no ticket called adda \(did you mean ada\?\)/)
-  assert.equal((await type('tickets revoke ada')).code, 0)
-  assert.deepEqual(JSON.parse((await type('tickets --json')).out), [])
+  assert.equal((await run('tickets show ada')).out, `${tiers.join('\n\n')}\n`)
+  assert.match((await run('tickets')).out, /^name .*\nada +all +in 29d23h +0 of 3 +0 B +0 B +- +never\n$/)
+  assert.match((await run('tickets revoke adda')).err, /no ticket called adda \(did you mean ada\?\)/)
+  assert.equal((await run('tickets revoke ada')).code, 0)
+  assert.deepEqual(JSON.parse((await run('tickets --json')).out), [])
 })
 
-test('what cannot be meant is refused before anything is asked', async (t) => {
-  const type = await typing(t)
-  for (const [line, said] of [
+test('invalid arguments are rejected before any request is sent', async (t) => {
+  const run = await commandRunner(t)
+  for (const [line, result] of [
     ['tickets ad ada', /did you mean add\?/],
     ['tickets add', /needs a name/],
     ['tickets rotate ada', /takes no name/],
@@ -55,29 +55,29 @@ test('what cannot be meant is refused before anything is asked', async (t) => {
     ['token add ada --role admn', /did you mean admin\?/],
     ['keys add', /needs a name/],
   ] as const) {
-    const { err, code } = await type(line)
-    assert.match(err, said)
+    const { err, code } = await run(line)
+    assert.match(err, result)
     assert.equal(code, 64, line)
   }
-  assert.deepEqual(JSON.parse((await type('tickets --json')).out), [])
+  assert.deepEqual(JSON.parse((await run('tickets --json')).out), [])
 })
 
-test('a token asks as its role allows, and says which role is missing', async (t) => {
-  const type = await typing(t)
-  const { out: token } = await type('token add ada --role operator')
+test('a token is limited to its role, and the error names the required role', async (t) => {
+  const run = await commandRunner(t)
+  const { out: token } = await run('token add ada --role operator')
   assert.match(token, /^skep_[\w-]{43}\n$/)
-  assert.equal((await type('settings set tickets=required', token)).code, 0)
-  assert.match((await type('settings set tickets=required', token)).err, /nobody is served now/)
+  assert.equal((await run('settings set tickets=required', token)).code, 0)
+  assert.match((await run('settings set tickets=required', token)).err, /nobody is served now/)
   assert.match(
-    (await type('token list', token)).err,
+    (await run('token list', token)).err,
     /needs the role admin, and the token "ada" has the role operator/,
   )
-  assert.match((await type('token list')).out, /\nada +operator +never/)
-  await type('token revoke ada')
-  assert.match((await type('settings', token)).err, /revoked/)
+  assert.match((await run('token list')).out, /\nada +operator +never/)
+  await run('token revoke ada')
+  assert.match((await run('settings', token)).err, /revoked/)
 })
 
-test('a replica that does not lead is asked, and the leader does it', async (t) => {
+test('a change sent to a follower is forwarded to the leader', async (t) => {
   const leader = await world(t)
   const raft = { role: Role.FOLLOWER, leaderControlAddress: `127.0.0.1:${leader.port}` }
   const follower = await world(t, { leads: false, status: { raft } })

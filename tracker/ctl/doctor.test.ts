@@ -1,11 +1,11 @@
-// What the doctor says of what it finds.
+// Tests the findings of `skep ctl doctor`.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { clients, members, replica, silent } from './doctor.ts'
+import { clients, members, replica, unreachableFinding } from './doctor.ts'
 import {
   clockFinding,
   conntrackFinding,
@@ -17,7 +17,7 @@ import {
 
 const GIB = 1024 ** 3
 
-test('memory: a full table has to fit into what the control group allows', () => {
+test('warns if a full table does not fit in the cgroup memory limit', () => {
   assert.equal(memoryFinding(GIB, null, 8 * GIB).verdict, 'good')
   const tight = memoryFinding(GIB, GIB, 8 * GIB)
   assert.deepEqual(
@@ -35,17 +35,20 @@ test('memory: a full table has to fit into what the control group allows', () =>
   )
 })
 
-test('a command without the key is told of the key, not that nothing answers', () => {
+test('an authentication failure is reported as a key problem, not as an unreachable replica', () => {
   const at = { controlHost: '127.0.0.1', controlPort: 8169 }
-  const locked = silent(at, new ConnectError('the control API needs its token', Code.Unauthenticated))
+  const locked = unreachableFinding(
+    at,
+    new ConnectError('the control API needs its token', Code.Unauthenticated),
+  )
   assert.match(locked.what, /127\.0\.0\.1 port 8169 does not let this command in/)
   assert.match(locked.mend, /--network-key-file/)
-  const gone = silent(at, new ConnectError('connection refused', Code.Unavailable))
+  const gone = unreachableFinding(at, new ConnectError('connection refused', Code.Unavailable))
   assert.match(gone.what, /no answer from the control API/)
   assert.match(gone.mend, /--control-port/)
 })
 
-test('the machine: connection tracking, MTU, clock, disk', () => {
+test('checks connection tracking, MTU, clock source and disk sync time', () => {
   assert.equal(conntrackFinding(null, null).verdict, 'good')
   assert.equal(conntrackFinding(0, 65536).verdict, 'good')
   assert.equal(conntrackFinding(500, 65536).verdict, 'fair')
@@ -65,7 +68,7 @@ test('the machine: connection tracking, MTU, clock, disk', () => {
   assert.deepEqual([syncFinding('/d', 2).verdict, syncFinding('/d', 80).verdict], ['good', 'fair'])
 })
 
-test('the replica: not ready with its reason, clients that are hidden, members away and names without an address', async () => {
+test('reports an unready replica, hidden client IPs, disconnected members and unresolvable names', async () => {
   const waiting = create(StatusResponseSchema, { name: 'r0', notReady: 'no answer from r1', warnings: ['w'] })
   assert.match(replica(waiting)[0]!.what, /announces wait \(no answer from r1\)/)
   const counted = (all: bigint, hidden: bigint) =>
@@ -86,12 +89,12 @@ test('the replica: not ready with its reason, clients that are hidden, members a
       ],
     },
   })
-  const asked: string[] = []
+  const lookups: string[] = []
   const found = await members(status, async (host) => {
-    asked.push(host)
+    lookups.push(host)
     throw Object.assign(new Error(), { code: 'ENOTFOUND' })
   })
-  assert.deepEqual(asked, ['r1.example'])
+  assert.deepEqual(lookups, ['r1.example'])
   assert.deepEqual(
     found.map(({ verdict, what }) => [verdict, what]),
     [

@@ -1,5 +1,5 @@
-// skep ctl doctor: what commonly goes wrong with a tracker, looked at one by one, each with its fix.
-// Refuses: changing anything.
+// Implements `skep ctl doctor`, which checks the replica and its host for common problems and suggests a fix
+// for each. It changes nothing.
 
 import { lookup } from 'node:dns/promises'
 import { readdirSync } from 'node:fs'
@@ -11,13 +11,13 @@ import { type Member, State, type StatusResponse } from '@skep/wire/proto/gen/sk
 import type { TrackerConfig } from '../config/shape.ts'
 import { networkKeyPath, readNetworkKeys } from '../keys/network-key.ts'
 import { addressOf } from '../replica/membership/directory.ts'
-import type { Asked, Call } from './asked.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 import type { ClusterClient } from './client.ts'
 import { bad, type Finding, fair, good, readNumber, readText } from './finding.ts'
 import { clock, conntrack, memory, mtuFinding, receiveFinding, sync } from './machine.ts'
-import { faultsTable } from './table.ts'
+import { findingsTable } from './table.ts'
 
-export const DOCTOR_CALLS: readonly Call[] = [
+export const DOCTOR_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'doctor',
     summary: 'Look for what is wrong: on this machine and in the replica.',
@@ -26,29 +26,32 @@ export const DOCTOR_CALLS: readonly Call[] = [
   },
 ]
 
-/** Least room on the disk, bytes. */
-const DISK_LEAST_BYTES = 1024 ** 3
-/** A name that takes longer delays every new connection, milliseconds. */
-const LOOK_UP_MOST_MS = 1000
-/** Share of announces from private addresses above which something hides the clients. */
-const PRIVATE_MOST = 0.5
+/** Minimum free disk space. */
+const MIN_FREE_DISK_BYTES = 1024 ** 3
+/** A slower DNS lookup produces a warning, since it delays every new connection. */
+const MAX_LOOKUP_MS = 1000
+/**
+ * If more than this fraction of announces comes from private addresses, a proxy or NAT is probably hiding the
+ * clients.
+ */
+const MAX_PRIVATE_SHARE = 0.5
 
-async function doctor({ client, configured, json, print }: Asked): Promise<number> {
+async function doctor({ client, configured, json, print }: CtlContext): Promise<number> {
   const findings = await examine(configured.config, client)
-  print(json ? JSON.stringify(findings, null, 2) : faultsTable(findings))
+  print(json ? JSON.stringify(findings, null, 2) : findingsTable(findings))
   return findings.some(({ verdict }) => verdict === 'bad') ? FAILURE : OK
 }
 
-/** The token is made from the network key. */
-const MEND_KEY = "name the key by --network-key-file, or the replica's folder by --data-dir"
+/** Hint for authentication problems. The token is derived from the network key. */
+const KEY_HINT = "name the key by --network-key-file, or the replica's folder by --data-dir"
 
 export async function examine(config: TrackerConfig, client: ClusterClient): Promise<Finding[]> {
   const status = await client.status({}, { timeoutMs: 5000 }).catch((error: unknown) => error as Error)
-  const told = status instanceof Error ? null : status
+  const report = status instanceof Error ? null : status
   return [
     runtime(),
-    ...(status instanceof Error ? [silent(config, status)] : replica(status)),
-    ...(told === null ? [] : [...clients(told), ...(await members(told))]),
+    ...(status instanceof Error ? [unreachableFinding(config, status)] : replica(status)),
+    ...(report === null ? [] : [...clients(report), ...(await members(report))]),
     receiveFinding(readNumber('/proc/sys/net/core/rmem_max')),
     conntrack(),
     mtuFinding(interfaces()),
@@ -57,7 +60,7 @@ export async function examine(config: TrackerConfig, client: ClusterClient): Pro
     await sync(config.dataDir),
     clock(),
     openFiles(),
-    memory(told?.table === undefined ? null : Number(told.table.capacityBytes)),
+    memory(report?.table === undefined ? null : Number(report.table.capacityBytes)),
   ]
 }
 
@@ -68,11 +71,14 @@ function runtime(): Finding {
     : bad(`Node ${process.versions.node}`, 'Skep needs Node 26: npm ci brings it')
 }
 
-export function silent(config: Pick<TrackerConfig, 'controlHost' | 'controlPort'>, error: Error): Finding {
+export function unreachableFinding(
+  config: Pick<TrackerConfig, 'controlHost' | 'controlPort'>,
+  error: Error,
+): Finding {
   const why = error instanceof ConnectError ? error.rawMessage : String(error)
   const where = `the control API at ${config.controlHost} port ${config.controlPort}`
   if (error instanceof ConnectError && error.code === Code.Unauthenticated)
-    return bad(`${where} does not let this command in: ${why}`, MEND_KEY)
+    return bad(`${where} does not let this command in: ${why}`, KEY_HINT)
   return bad(
     `no answer from ${where}: ${why}`,
     'start it, or say where it is: --control-host, --control-port, --data-dir',
@@ -92,12 +98,12 @@ export function replica({ name, state, warnings, disk, notReady }: StatusRespons
   return [serving, ...full, ...warnings.map((warning) => fair(warning, ''))]
 }
 
-/** Do clients seem to come from themselves? */
+/** Checks whether client IP addresses are preserved. */
 export function clients({ load }: Pick<StatusResponse, 'load'>): Finding[] {
   const [all, hidden] = [Number(load?.announces ?? 0n), Number(load?.announcesPrivate ?? 0n)]
   if (all === 0) return []
   const what = `${hidden} of ${all} announces came from private addresses`
-  return hidden <= all * PRIVATE_MOST
+  return hidden <= all * MAX_PRIVATE_SHARE
     ? [good(what)]
     : [
         fair(
@@ -107,22 +113,23 @@ export function clients({ load }: Pick<StatusResponse, 'load'>): Finding[] {
       ]
 }
 
-/** The other members: their connections, and the names in their addresses. */
+/** Checks the connections to the other members and the resolution of their host names. */
 export async function members(
   { raft }: Pick<StatusResponse, 'raft'>,
   find: (host: string) => Promise<unknown> = (host) => lookup(host),
 ): Promise<Finding[]> {
   const others = (raft?.members ?? []).filter((m) => !m.self)
   if (others.length === 0) return []
-  const away = others.filter((m) => m.connection !== 'connected')
-  const ways = away.map((m) =>
+  const disconnected = others.filter((m) => m.connection !== 'connected')
+  const connectionFindings = disconnected.map((m) =>
     bad(
       `${m.name || m.id} (${m.address}) is ${m.connection || 'not connected'}: ${m.connectionDetail}`,
       'is it running, reachable at that address, and has it the same network key?',
     ),
   )
-  if (away.length === 0) ways.push(good(`connected to ${others.map((m) => m.name).join(', ')}`))
-  return [...ways, ...(await Promise.all(others.flatMap((m) => name(m, find)))).flat()]
+  if (disconnected.length === 0)
+    connectionFindings.push(good(`connected to ${others.map((m) => m.name).join(', ')}`))
+  return [...connectionFindings, ...(await Promise.all(others.flatMap((m) => name(m, find)))).flat()]
 }
 
 function name({ address }: Member, find: (host: string) => Promise<unknown>): Promise<Finding[]>[] {
@@ -133,7 +140,7 @@ function name({ address }: Member, find: (host: string) => Promise<unknown>): Pr
     find(host).then(
       () => {
         const ms = performance.now() - sinceMs
-        return ms <= LOOK_UP_MOST_MS
+        return ms <= MAX_LOOKUP_MS
           ? []
           : [fair(`the name ${host} takes ${(ms / 1000).toFixed(1)} s to look up`, 'see to the name server')]
       },
@@ -164,7 +171,7 @@ async function networkKey(config: TrackerConfig): Promise<Finding> {
   const path = networkKeyPath(config.dataDir, config.networkKeyFile)
   try {
     const { keys, found } = await readNetworkKeys(path)
-    // A group may read it: that is how Kubernetes gives a Secret to a pod that is not root.
+    // Group read access is allowed, because Kubernetes mounts Secrets that way for non-root pods.
     if ((found.mode & 0o027) !== 0)
       return fair(`network key ${path} can be read by others`, `chmod 640 ${path}`)
     return good(
@@ -172,7 +179,7 @@ async function networkKey(config: TrackerConfig): Promise<Finding> {
     )
   } catch (error) {
     const missing = (error as NodeJS.ErrnoException).code === 'ENOENT'
-    return fair(missing ? `there is no network key ${path}` : (error as Error).message, MEND_KEY)
+    return fair(missing ? `there is no network key ${path}` : (error as Error).message, KEY_HINT)
   }
 }
 
@@ -181,7 +188,7 @@ async function disk(config: TrackerConfig): Promise<Finding> {
     const { bavail, bsize } = await statfs(config.dataDir)
     const free = bavail * bsize
     const what = `${Math.floor(free / 1024 ** 2)} MiB free under ${config.dataDir}`
-    return free >= DISK_LEAST_BYTES
+    return free >= MIN_FREE_DISK_BYTES
       ? good(what)
       : fair(what, 'a full disk stops joins: leave a few times --snapshot-log-size')
   } catch {
@@ -191,11 +198,11 @@ async function disk(config: TrackerConfig): Promise<Finding> {
 
 function openFiles(): Finding {
   const limits = readText('/proc/self/limits')
-  const most = Number(/^Max open files\s+(\d+)/m.exec(limits ?? '')?.[1] ?? Number.NaN)
-  if (Number.isNaN(most)) return fair('the limit of open files is not known on this system', '')
-  if (most >= 10_000) return good(`${most} open files are allowed`)
+  const limit = Number(/^Max open files\s+(\d+)/m.exec(limits ?? '')?.[1] ?? Number.NaN)
+  if (Number.isNaN(limit)) return fair('the limit of open files is not known on this system', '')
+  if (limit >= 10_000) return good(`${limit} open files are allowed`)
   return fair(
-    `only ${most} open files are allowed: fewer HTTP connections than --max-http-connections`,
+    `only ${limit} open files are allowed: fewer HTTP connections than --max-http-connections`,
     'ulimit -n 65536, LimitNOFILE= in a unit',
   )
 }

@@ -1,11 +1,12 @@
-// One finding of skep ctl doctor, and how files of the system are read for it. Refuses: judging.
+// The result type of a `skep ctl doctor` check, and helpers that read system files and return null on
+// failure.
 
 import { readFileSync } from 'node:fs'
 
 export type Finding = {
   readonly verdict: 'good' | 'fair' | 'bad'
   readonly what: string
-  /** What to do; '' where there is nothing to do. */
+  /** Suggested fix, or '' if there is none. */
   readonly mend: string
 }
 

@@ -1,19 +1,19 @@
-// skep ctl keys: keys by which agents sign what they ask of a private tracker. Refuses: to show a key again;
-// whoever lost one gets another.
+// Implements `skep ctl keys`, which manages the client keys that agents use to sign requests to a private
+// tracker. A key is shown only once; a lost key must be replaced.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
 import { harmless } from '@skep/cli/screen.ts'
 import type { Key } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { Asked, Call } from './asked.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 import { EXPIRES, expiryText, isoTime, lifetimeOf, seenText } from './lifetime.ts'
-import { noneCalled } from './names.ts'
+import { withNameSuggestion } from './names.ts'
 import { allKeys } from './pages.ts'
 import { columns } from './table.ts'
 
 const ACTIONS = ['list', 'add', 'revoke'] as const
 
-export const KEYS_CALLS: readonly Call[] = [
+export const KEYS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'keys',
     summary: 'Keys by which agents sign what they ask of a private tracker: list, add, revoke.',
@@ -30,8 +30,8 @@ export const KEYS_CALLS: readonly Call[] = [
   },
 ]
 
-async function keys(asked: Asked, action = 'list', name?: string): Promise<undefined> {
-  const { client, json, options, print, note } = asked
+async function keys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
+  const { client, json, options, print, note } = context
   if (!(ACTIONS as readonly string[]).includes(action))
     throw new UsageError(`keys ${action}: list, add or revoke${suggestion(action, ACTIONS)}`)
   if ((action === 'list') !== (name === undefined))
@@ -47,7 +47,7 @@ async function keys(asked: Asked, action = 'list', name?: string): Promise<undef
     note('a file with this line, for its owner alone, is what skep agent --client-key-file takes')
   } else {
     await client.revokeKey({ name: name! }).catch(async (error: unknown) => {
-      throw await noneCalled(error, name!, () => allKeys(client))
+      throw await withNameSuggestion(error, name!, () => allKeys(client))
     })
     print(json ? '{}' : `the key ${harmless(name!)} signs nothing any more`)
   }

@@ -1,12 +1,11 @@
-// What only the leader does is asked of it: by whom the replica that was asked names. Refuses: to guess where
-// the leader is, and to send anything twice that may have been done; a replica that does not lead does
-// nothing.
+// Forwards leader-only calls. If a follower rejects a unary call with Unavailable, the call is resent to the
+// leader address in that follower's status. This is safe because a follower changes nothing.
 
 import { Code, ConnectError, type Interceptor } from '@connectrpc/connect'
 import { Cluster, Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 
-/** `status`: of the replica that is asked. */
-export const toTheLeader =
+/** Returns the forwarding interceptor. `status` queries the replica that the client is connected to. */
+export const forwardToLeader =
   (status: () => Promise<StatusResponse>): Interceptor =>
   (next) =>
   async (request) => {
@@ -18,11 +17,12 @@ export const toTheLeader =
       const { raft } = await status().catch(() => Promise.reject(error))
       const leader = raft?.leaderControlAddress ?? ''
       if (leader === '' || raft?.role === Role.LEADER) throw error
-      const there = new URL(request.url)
-      there.host = leader
-      return await next({ ...request, url: there.href }).catch((its: unknown) => {
-        // It cannot be reached from here: then its name helps more.
-        throw ConnectError.from(its).cause === undefined ? its : error
+      const leaderUrl = new URL(request.url)
+      leaderUrl.host = leader
+      return await next({ ...request, url: leaderUrl.href }).catch((leaderError: unknown) => {
+        // If the leader is unreachable from here, the original error is more useful because it names the
+        // leader.
+        throw ConnectError.from(leaderError).cause === undefined ? leaderError : error
       })
     }
   }

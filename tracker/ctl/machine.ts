@@ -1,6 +1,6 @@
-// What skep ctl doctor looks at on the machine itself: memory, network, clock, disk. Each part that judges
-// takes what was read as an argument. Refuses: changing anything, but for a file of 4 KiB in the data folder,
-// which it writes to time the disk and takes away.
+// The host checks of `skep ctl doctor`: memory, network, clock and disk. The `...Finding` functions take
+// their readings as arguments so that they can be tested. The only side effect is a small temporary file in
+// the data directory, which is used to time disk syncs.
 
 import { open, rm } from 'node:fs/promises'
 import { totalmem } from 'node:os'
@@ -8,30 +8,36 @@ import { join } from 'node:path'
 import { showBytes } from '@skep/cli/values.ts'
 import { bad, type Finding, fair, good, readNumber, readText } from './finding.ts'
 
-/** What a replica needs beside its table, bytes. */
-const BESIDE_BYTES = 256 * 1024 ** 2
-/** Clients of a busy tracker within the life of an entry for UDP (30 s, or 120 s once answered). */
-const CONNTRACK_LEAST = 1_000_000
-/** IPv6 forbids less; nothing of ours is cut above it. */
-const MTU_LEAST = 1280
-/** A synced write of this and longer is felt by every join, milliseconds. */
-const SYNC_MOST_MS = 20
+/** Memory that a replica needs in addition to the swarm table. */
+const PROCESS_OVERHEAD_BYTES = 256 * 1024 ** 2
+/**
+ * Minimum conntrack table size. It covers a busy tracker's clients during the lifetime of a UDP entry (30 s,
+ * or 120 s after a reply).
+ */
+const MIN_CONNTRACK_ENTRIES = 1_000_000
+/** The minimum IPv6 MTU. Responses of the default size fit without fragmentation. */
+const MIN_MTU = 1280
+/** A slower synced write produces a warning, since every join waits for one. */
+const MAX_SYNC_MS = 20
 const SYNC_TIMES = 5
 const SYNC_BYTES = 4096
 
-/** `capacityBytes`: of the whole table; null: not known. `limitBytes`: of the control group; null: none. */
+/**
+ * Checks that a full table fits in memory. `capacityBytes` is the table's size, or null if unknown.
+ * `limitBytes` is the cgroup limit, or null if there is none.
+ */
 export function memoryFinding(
   capacityBytes: number | null,
   limitBytes: number | null,
   totalBytes: number,
 ): Finding {
-  const room = Math.min(limitBytes ?? Number.POSITIVE_INFINITY, totalBytes)
+  const available = Math.min(limitBytes ?? Number.POSITIVE_INFINITY, totalBytes)
   const of = limitBytes !== null && limitBytes < totalBytes ? 'its control group allows' : 'the machine has'
-  const has = `${of} ${mebibytes(room)}`
+  const has = `${of} ${mebibytes(available)}`
   if (capacityBytes === null) return good(`${has} of memory`)
-  const need = capacityBytes + BESIDE_BYTES
+  const need = capacityBytes + PROCESS_OVERHEAD_BYTES
   const what = `a full table and the process need ${mebibytes(need)}; ${has}`
-  if (room >= need) return good(what)
+  if (available >= need) return good(what)
   return fair(
     `${what}: the system would end it before the table is full`,
     'raise the limit (resources.limits.memory of a pod), or begin a cluster with less --memory',
@@ -40,7 +46,7 @@ export function memoryFinding(
 
 const mebibytes = (bytes: number): string => `${Math.floor(bytes / 1024 ** 2)} MiB`
 
-/** Limit of this process's control group, version 2 or 1; null: none. */
+/** Returns this process's cgroup (v2 or v1) memory limit in bytes, or null if there is none. */
 export function memoryLimit(read: (path: string) => string | null = readText): number | null {
   const own = /^0::(\/.*)$/m.exec(read('/proc/self/cgroup') ?? '')?.[1] ?? '/'
   const paths = [
@@ -50,7 +56,7 @@ export function memoryLimit(read: (path: string) => string | null = readText): n
   ]
   for (const path of paths) {
     const bytes = Number(read(path) ?? Number.NaN)
-    // Version 1 says "no limit" by a number near 2^63.
+    // cgroup v1 reports no limit as a number near 2^63.
     if (bytes > 0 && bytes < 2 ** 60) return bytes
   }
   return null
@@ -59,15 +65,15 @@ export function memoryLimit(read: (path: string) => string | null = readText): n
 export const memory = (capacityBytes: number | null): Finding =>
   memoryFinding(capacityBytes, memoryLimit(), totalmem())
 
-/** Entries of the kernel's connection tracking, and their limit; null: it is not there. */
-export function conntrackFinding(count: number | null, most: number | null): Finding {
-  if (most === null || count === null) return good('no connection tracking in the way of UDP')
-  const what = `connection tracking: ${count} of ${most} entries`
-  const mend =
+/** Checks the conntrack entry count against its limit. Both are null if connection tracking is not loaded. */
+export function conntrackFinding(count: number | null, limit: number | null): Finding {
+  if (limit === null || count === null) return good('no connection tracking in the way of UDP')
+  const what = `connection tracking: ${count} of ${limit} entries`
+  const fix =
     'leave the tracker out of it (an nft rule "udp dport 6969 notrack"), or raise net.netfilter.nf_conntrack_max'
-  if (count > most * 0.8) return bad(`${what}: new clients are about to be dropped by the kernel`, mend)
-  if (count > 0 && most < CONNTRACK_LEAST)
-    return fair(`${what}: every client is one of them for up to two minutes`, mend)
+  if (count > limit * 0.8) return bad(`${what}: new clients are about to be dropped by the kernel`, fix)
+  if (count > 0 && limit < MIN_CONNTRACK_ENTRIES)
+    return fair(`${what}: every client is one of them for up to two minutes`, fix)
   return good(what)
 }
 
@@ -77,9 +83,9 @@ export const conntrack = (): Finding =>
     readNumber('/proc/sys/net/netfilter/nf_conntrack_max'),
   )
 
-/** Interfaces with their MTU, loopback left out. */
+/** Checks the MTUs of the given non-loopback interfaces. */
 export function mtuFinding(interfaces: readonly (readonly [string, number])[]): Finding {
-  const small = interfaces.filter(([, mtu]) => mtu < MTU_LEAST)
+  const small = interfaces.filter(([, mtu]) => mtu < MIN_MTU)
   if (interfaces.length === 0) return fair('the MTU of the interfaces is not known on this system', '')
   const all = (some: typeof interfaces): string => some.map(([name, mtu]) => `${name} ${mtu}`).join(', ')
   if (small.length === 0) return good(`MTU of the interfaces: ${all(interfaces)}`)
@@ -89,7 +95,7 @@ export function mtuFinding(interfaces: readonly (readonly [string, number])[]): 
   )
 }
 
-/** Clock of the kernel that every time is read from. */
+/** Checks that the date is plausible and that the kernel's clock source is fast. */
 export function clockFinding(source: string | null, year: number): Finding {
   if (year < 2025) return fair(`the clock says ${year}`, 'set it: logs and certificates need it')
   const name = source?.trim() ?? ''
@@ -107,10 +113,10 @@ export const clock = (): Finding =>
     new Date().getFullYear(),
   )
 
-/** Middle of what synced writes took, milliseconds. */
-export function syncFinding(place: string, ms: number): Finding {
-  const what = `a synced write in ${place} takes ${ms.toFixed(1)} ms`
-  return ms <= SYNC_MOST_MS
+/** Checks the median duration of a synced write, in milliseconds. */
+export function syncFinding(directory: string, ms: number): Finding {
+  const what = `a synced write in ${directory} takes ${ms.toFixed(1)} ms`
+  return ms <= MAX_SYNC_MS
     ? good(what)
     : fair(`${what}: every join waits for one`, 'a faster disk, or one that other programs leave alone')
 }
@@ -140,12 +146,12 @@ export async function sync(dataDir: string): Promise<Finding> {
   }
 }
 
-/** The most that a receive buffer may have, bytes. */
-export function receiveFinding(most: number | null): Finding {
-  if (most === null) return fair('the largest UDP receive buffer is not known on this system', '')
-  if (most >= 4 * 1024 ** 2) return good(`UDP receive buffers up to ${showBytes(most)}`)
+/** Checks the maximum UDP receive buffer size (net.core.rmem_max), in bytes. */
+export function receiveFinding(limit: number | null): Finding {
+  if (limit === null) return fair('the largest UDP receive buffer is not known on this system', '')
+  if (limit >= 4 * 1024 ** 2) return good(`UDP receive buffers up to ${showBytes(limit)}`)
   return fair(
-    `UDP receive buffers are at most ${showBytes(most)}: a busy tracker loses datagrams in bursts`,
+    `UDP receive buffers are at most ${showBytes(limit)}: a busy tracker loses datagrams in bursts`,
     'sysctl -w net.core.rmem_max=16777216 (a replica with CAP_NET_ADMIN does not need it)',
   )
 }

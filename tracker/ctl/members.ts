@@ -1,5 +1,5 @@
-// skep ctl: who is in the cluster, who votes and leads, what happened to it, and faults for trials.
-// Refuses: to decide any of it; the leader does (leader.ts).
+// The `skep ctl` subcommands for membership, leadership transfer, the event log and fault injection. The
+// leader validates the changes (see leader.ts for forwarding).
 
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
@@ -8,10 +8,10 @@ import { shellWords } from '@skep/cli/paste.ts'
 import { parseMilliseconds } from '@skep/cli/values.ts'
 import { Cut, type EventsResponse, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { networkKeyPath } from '../keys/network-key.ts'
-import type { Asked, Call } from './asked.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 import { membersTable, toJson } from './table.ts'
 
-export const MEMBERS_CALLS: readonly Call[] = [
+export const MEMBERS_CALLS: readonly CtlSubcommand[] = [
   { name: 'members', summary: 'Who is in the cluster, votes, leads and lags.', run: members },
   {
     name: 'add',
@@ -66,22 +66,24 @@ export const MEMBERS_CALLS: readonly Call[] = [
   },
 ]
 
-async function members({ client, json, print }: Asked): Promise<undefined> {
-  const answer = await client.status({})
-  if (json) print(answer.raft === undefined ? '{}' : toJson('raft', answer.raft))
+async function members({ client, json, print }: CtlContext): Promise<undefined> {
+  const response = await client.status({})
+  if (json) print(response.raft === undefined ? '{}' : toJson('raft', response.raft))
   else
     print(
-      answer.birthAwaits === '' ? membersTable(answer) : `No member of a cluster yet: ${answer.birthAwaits}`,
+      response.birthAwaits === ''
+        ? membersTable(response)
+        : `No member of a cluster yet: ${response.birthAwaits}`,
     )
 }
 
 const KEY_FILE = 'network.key'
 
 /**
- * Nothing is asked of the cluster but who is in it: a replica asks to be added itself, under an ID of its
- * own.
+ * Prints the command for starting a new replica. It changes nothing: the new replica requests membership
+ * itself, with its own ID.
  */
-async function add({ client, configured, json, print }: Asked, name = ''): Promise<number | undefined> {
+async function add({ client, configured, json, print }: CtlContext, name = ''): Promise<number | undefined> {
   const { raft, birthAwaits } = await client.status({})
   const members = raft?.members ?? []
   const join = members.map((m) => m.address).filter((address) => address !== '')
@@ -117,38 +119,38 @@ async function add({ client, configured, json, print }: Asked, name = ''): Promi
   return
 }
 
-/** r3 after r0, r1 and r2. */
+/** Returns an unused name, such as r3 after r0, r1 and r2. */
 const freeName = (names: readonly string[]): string => {
   let i = names.length
   while (names.includes(`r${i}`)) i++
   return `r${i}`
 }
 
-const told = ({ json, print }: Asked, { message }: { message: string }): void =>
+const printMessage = ({ json, print }: CtlContext, { message }: { message: string }): void =>
   print(json ? JSON.stringify({ message }) : message)
 
-async function promote(asked: Asked, ...names: string[]): Promise<undefined> {
-  told(asked, await asked.client.promoteMembers({ members: names }))
+async function promote(context: CtlContext, ...names: string[]): Promise<undefined> {
+  printMessage(context, await context.client.promoteMembers({ members: names }))
 }
 
-async function demote(asked: Asked, ...names: string[]): Promise<undefined> {
-  told(asked, await asked.client.demoteMembers({ members: names }))
+async function demote(context: CtlContext, ...names: string[]): Promise<undefined> {
+  printMessage(context, await context.client.demoteMembers({ members: names }))
 }
 
-async function remove(asked: Asked, name: string): Promise<undefined> {
-  told(asked, await asked.client.removeMember({ member: name }))
+async function remove(context: CtlContext, name: string): Promise<undefined> {
+  printMessage(context, await context.client.removeMember({ member: name }))
 }
 
-async function transfer(asked: Asked, name = ''): Promise<undefined> {
-  told(asked, await asked.client.transferLeadership({ member: name }))
+async function transfer(context: CtlContext, name = ''): Promise<undefined> {
+  printMessage(context, await context.client.transferLeadership({ member: name }))
 }
 
-async function events({ client, json, options, print }: Asked): Promise<undefined> {
+async function events({ client, json, options, print }: CtlContext): Promise<undefined> {
   for await (const event of client.events({ follow: options.watch === true }))
     print(json ? toJson('event', event, false) : eventLine(event))
 }
 
-/** `2026-01-31 12:00:00.123  term 4  leader: r1, ID 2`. */
+/** Formats an event as `2026-01-31 12:00:00.123  term 4  leader: r1, ID 2`. */
 const eventLine = ({
   at,
   kind,
@@ -166,13 +168,15 @@ const eventLine = ({
 
 const CUTS: Readonly<Record<string, Cut>> = { out: Cut.OUT, in: Cut.IN, both: Cut.BOTH }
 
-/** `fault r1 --cut both --for 10s`; `fault r1 --heal`; `fault --pause --for 10s`. */
-async function fault(asked: Asked, member?: string): Promise<undefined> {
-  const { client, json, options, print } = asked
+/**
+ * Injects a fault. Examples: `fault r1 --cut both --for 10s`, `fault r1 --heal`, `fault --pause --for 10s`.
+ */
+async function fault(context: CtlContext, member?: string): Promise<undefined> {
+  const { client, json, options, print } = context
   const own = options.pause === true || options.slowDisk !== undefined
   if (own === (member !== undefined))
     throw new UsageError('either a member, or --pause or --slow-disk for the replica that is asked')
-  if (member === undefined) return await ownFault(asked)
+  if (member === undefined) return await ownFault(context)
   const cut = options.cut === undefined ? Cut.UNSPECIFIED : CUTS[String(options.cut)]
   if (cut === undefined)
     throw new UsageError(
@@ -192,7 +196,7 @@ async function fault(asked: Asked, member?: string): Promise<undefined> {
     )
 }
 
-async function ownFault({ client, json, options, print }: Asked): Promise<undefined> {
+async function ownFault({ client, json, options, print }: CtlContext): Promise<undefined> {
   const durationMs = options.heal === true ? 0 : time('--for', options.for ?? '10s')
   const slow = options.slowDisk !== undefined
   if (slow && options.pause === true)

@@ -1,10 +1,10 @@
-// A name that nobody has, and the one that was probably meant.
+// Adds "did you mean" suggestions to errors about unknown names.
 
 import { Code, ConnectError } from '@connectrpc/connect'
 import { suggestion } from '@skep/cli/nearest.ts'
 
-/** `error`, or, where it says that there is none of that name, the same with the nearest there is. */
-export async function noneCalled(
+/** Appends the closest existing name to a NotFound error. Returns other errors unchanged. */
+export async function withNameSuggestion(
   error: unknown,
   name: string,
   all: () => Promise<readonly { readonly name: string }[]>,

@@ -1,23 +1,23 @@
-// Lists that a replica gives in pages, as a whole: it serves others between two of them.
+// Fetches all pages of the control API's paginated lists.
 
 import type { Key, Ticket } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { ClusterClient } from './client.ts'
 
-/** By name. */
-export const allTickets = (client: ClusterClient): Promise<Ticket[]> =>
-  whole(async (pageToken) => {
+/** Returns all passkeys, sorted by name. */
+export const allPasskeys = (client: ClusterClient): Promise<Ticket[]> =>
+  fetchAllPages(async (pageToken) => {
     const { tickets, nextPageToken } = await client.listTickets({ pageToken })
     return [tickets, nextPageToken]
   })
 
-/** By name. */
+/** Returns all client keys, sorted by name. */
 export const allKeys = (client: ClusterClient): Promise<Key[]> =>
-  whole(async (pageToken) => {
+  fetchAllPages(async (pageToken) => {
     const { keys, nextPageToken } = await client.listKeys({ pageToken })
     return [keys, nextPageToken]
   })
 
-async function whole<T extends { readonly name: string }>(
+async function fetchAllPages<T extends { readonly name: string }>(
   page: (token: string) => Promise<readonly [readonly T[], string]>,
 ): Promise<T[]> {
   const all: T[] = []

@@ -1,5 +1,6 @@
-// skep ctl recover: a cluster that lost its majority for good goes on from the data folder of one survivor.
-// Refuses: running beside the replica itself (the log has one owner), and changing anything without --force.
+// Implements `skep ctl recover`, which turns one survivor's data directory into a single-member cluster after
+// a permanent loss of quorum. The replica must be stopped, because the log is locked by one process. Nothing
+// is changed without `--force`.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,25 +10,25 @@ import type { TrackerConfig } from '../config/shape.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
 import { openLog } from '../replica/log/store.ts'
 import { recover } from '../replica/membership/recover.ts'
-import { LEVEL } from '../swarm/level.ts'
-import type { Asked, Call } from './asked.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/level.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 
-export const RECOVER_CALLS: readonly Call[] = [
+export const RECOVER_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'recover',
     summary: 'Go on from one survivor when the majority is lost for good; the replica must be stopped.',
     options: [['--force', 'Do it; without this it only says what would be lost.']],
     keys: ['dataDir', 'logStore'],
     offline: () => true,
-    run: (asked) => recoverHere(asked),
+    run: (context) => recoverHere(context),
   },
 ]
 
-/** Memory of the Raft core while the log is replayed, bytes. */
+/** Memory limit of the Raft core while it replays the log. */
 const CORE_BYTES = 64 * 1024 * 1024
 
-/** Prints what is lost by it, and with `force` does it. */
-async function recoverHere({ configured, options, json, print, note }: Asked): Promise<number> {
+/** Prints what a recovery would lose and, with `--force`, performs it. */
+async function recoverHere({ configured, options, json, print, note }: CtlContext): Promise<number> {
   const { dataDir, logStore } = configured.config
   const force = options.force === true
   const folder = join(dataDir, 'replica')
@@ -38,9 +39,14 @@ async function recoverHere({ configured, options, json, print, note }: Asked): P
   try {
     const log = await openLog(await diskOf(folder, logStore), { group: 0, loose: false })
     try {
-      const report = await recover(log, await loadCore({ memoryLimitBytes: CORE_BYTES }), force, LEVEL)
+      const report = await recover(
+        log,
+        await loadCore({ memoryLimitBytes: CORE_BYTES }),
+        force,
+        MAX_CLUSTER_VERSION,
+      )
       if (json) print(JSON.stringify(report, null, 2))
-      else for (const sentence of report.sentences) print(sentence)
+      else for (const line of report.sentences) print(line)
       if (report.refused !== null) return FAILURE
       if (!json && report.done) print('Done. Start it as before.')
       else if (!json && report.removed.length > 0)

@@ -1,6 +1,6 @@
-// skep ctl snapshot restore: a file's swarms take the place of those of a running cluster, or begin a new
-// cluster in an empty folder. Says first what is forgotten. Refuses: a file that is not whole, to replace
-// what was not named by its ID, and to begin a cluster over anything.
+// Implements `skep ctl snapshot restore`, which replaces a running cluster's swarms with those in a backup
+// file, or bootstraps a new cluster from it in an empty data directory. It first prints what would be lost.
+// The file must be intact, and a non-empty cluster is replaced only if its ID is confirmed.
 
 import { randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, statSync } from 'node:fs'
@@ -17,7 +17,7 @@ import { replicaAddressOf } from '../config/faults.ts'
 import type { TrackerConfig } from '../config/shape.ts'
 import { openLog } from '../replica/log/store.ts'
 import { memberIdOf } from '../replica/membership/birth.ts'
-import { askTheLeader } from '../replica/membership/requests.ts'
+import { notLeaderMessage } from '../replica/membership/requests.ts'
 import {
   checkExport,
   chunksIn,
@@ -27,20 +27,23 @@ import {
   restoreExport,
 } from '../replica/transfer/export.ts'
 import { type Difference, differenceOf } from '../swarm/difference.ts'
-import { LEVEL } from '../swarm/level.ts'
-import { sheetsOf } from '../swarm/sheets.ts'
-import { laidAnew, rebornAs, tableOf } from '../swarm/snapshot-keys.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/level.ts'
+import { restoreChunksOf } from '../swarm/sheets.ts'
+import { newRestoredIdentity, rehashTable, tableOf } from '../swarm/snapshot-keys.ts'
 import type { Store } from '../swarm/store.ts'
-import type { Asked } from './asked.ts'
+import type { CtlContext } from './asked.ts'
 import { diskOf } from './recover.ts'
 
-/** Times the size of the file that are free: the log takes it, and two snapshots. */
-const ROOM = 3
-/** Torrents of which it is said what they lose. */
-const NAMED = 10
+/** Required free disk space as a multiple of the file size: one copy in the log and two snapshots. */
+const FREE_SPACE_FACTOR = 3
+/** Number of torrents whose lost peers are listed. */
+const MAX_LISTED_TORRENTS = 10
 
-/** The header of a file that is whole; else it is said why not, with an exit code. */
-export async function readable(file: string, note: (text: string) => void): Promise<ExportHeader | number> {
+/** Verifies a backup file and returns its header. On failure, prints the reason and returns an exit code. */
+export async function verifyBackup(
+  file: string,
+  note: (text: string) => void,
+): Promise<ExportHeader | number> {
   try {
     return await checkExport(readFilePieces(file))
   } catch (error) {
@@ -53,36 +56,44 @@ export async function* piecesOf(messages: AsyncIterable<SaveSnapshotResponse>): 
   for await (const { piece } of messages) yield piece
 }
 
-export async function restore(asked: Asked, file: string): Promise<number | undefined> {
-  const { options, configured, note, client } = asked
-  const header = await readable(file, note)
+export async function restore(context: CtlContext, file: string): Promise<number | undefined> {
+  const { options, configured, note, client } = context
+  const header = await verifyBackup(file, note)
   if (typeof header === 'number') return header
   const running = options.dryRun === true || options.yesReplace !== undefined
-  if (running) return await replace(asked, file, await client.status({}))
-  if (isEmpty(configured.config.dataDir)) return await begin(asked, file)
-  // A key alone may be that of a cluster that runs, as in the folder of skep start --replicas. Nobody answers
-  // to it: then the folder is what is meant, and says itself why it cannot be.
+  if (running) return await replace(context, file, await client.status({}))
+  if (isEmpty(configured.config.dataDir)) return await restoreAsNewCluster(context, file)
+  // A non-empty directory may hold just the key of a running cluster, as with `skep start --replicas`. If no
+  // replica responds, restore into the directory, which fails with an explanation if it has data.
   const status = await client.status({}).catch(() => null)
-  return status === null ? await begin(asked, file) : await replace(asked, file, status)
+  return status === null ? await restoreAsNewCluster(context, file) : await replace(context, file, status)
 }
 
 const isEmpty = (folder: string): boolean => !existsSync(folder) || readdirSync(folder).length === 0
 
-async function replace(asked: Asked, file: string, status: StatusResponse): Promise<number | undefined> {
-  const { client, options, json, print, note } = asked
+async function replace(
+  context: CtlContext,
+  file: string,
+  status: StatusResponse,
+): Promise<number | undefined> {
+  const { client, options, json, print, note } = context
   const { raft, table } = status
   const id = options.yesReplace
   if (id !== undefined && id !== raft?.clusterId) {
     note(`${id} is not the ID of the cluster that answers here: skep ctl status shows it, in the line "raft"`)
     return USAGE
   }
-  // The secret that it was laid by is in no file, and what is in it has to be found.
-  const next = laidAnew(await tableOf(chunksIn(readFilePieces(file))), {
+  // The file lacks the hash key that its table was laid out with, so rehash it to make lookups possible.
+  const next = rehashTable(await tableOf(chunksIn(readFilePieces(file))), {
     level: 1,
     seed: 1,
     key: [0, 0, 0, 0],
   })
-  const difference = differenceOf(await tableOf(chunksIn(piecesOf(client.saveSnapshot({})))), next, NAMED)
+  const difference = differenceOf(
+    await tableOf(chunksIn(piecesOf(client.saveSnapshot({})))),
+    next,
+    MAX_LISTED_TORRENTS,
+  )
   const dry = options.dryRun === true || (id === undefined && (table?.torrents ?? 0n) > 0n)
   if (dry && json) print(JSON.stringify({ file, clusterId: raft?.clusterId, replaced: false, ...difference }))
   else if (!json) print(describe(difference))
@@ -94,10 +105,10 @@ async function replace(asked: Asked, file: string, status: StatusResponse): Prom
     return FAILURE
   }
   if (raft?.role !== Role.LEADER) {
-    note(`nothing was changed: ${askTheLeader(raft?.leaderName ?? '', raft?.leaderControlAddress ?? '')}`)
+    note(`nothing was changed: ${notLeaderMessage(raft?.leaderName ?? '', raft?.leaderControlAddress ?? '')}`)
     return TEMPORARY
   }
-  const need = BigInt(ROOM * statSync(file).size)
+  const need = BigInt(FREE_SPACE_FACTOR * statSync(file).size)
   const free = status.disk?.freeBytes ?? need
   if (free < need) {
     note(
@@ -114,8 +125,8 @@ async function replace(asked: Asked, file: string, status: StatusResponse): Prom
 
 async function* requestsOf(store: Store, replaceClusterId: string) {
   let sheets = 0
-  for (const sheet of sheetsOf(store)) {
-    yield { replaceClusterId, sheet: new Uint8Array(sheet.buffer) }
+  for (const chunk of restoreChunksOf(store)) {
+    yield { replaceClusterId, sheet: new Uint8Array(chunk.buffer) }
     sheets++
   }
   yield { replaceClusterId, sheets }
@@ -133,11 +144,14 @@ function describe({ forgotten, fresh, kept, torrents, first }: Difference): stri
   return lines.join('\n')
 }
 
-/** Begins a new cluster of one in `--data-dir`, under new IDs and with new keys. */
-async function begin({ configured, json, print, note }: Asked, file: string): Promise<number | undefined> {
+/** Bootstraps a single-member cluster in `--data-dir`, with new IDs and keys. */
+async function restoreAsNewCluster(
+  { configured, json, print, note }: CtlContext,
+  file: string,
+): Promise<number | undefined> {
   const { config } = configured
   try {
-    const done = await beginHere(config, file)
+    const done = await writeNewCluster(config, file)
     if (json) print(JSON.stringify(done, null, 2))
     else {
       print(`${config.dataDir} holds a new cluster ${done.clusterId} with the table of ${file}.`)
@@ -152,8 +166,10 @@ async function begin({ configured, json, print, note }: Asked, file: string): Pr
   }
 }
 
-/** Rejects with a sentence where the folder is not free. */
-async function beginHere(
+/**
+ * Writes the restored state to the data directory. Rejects if the directory already holds a replica's data.
+ */
+async function writeNewCluster(
   config: TrackerConfig,
   file: string,
 ): Promise<{ clusterId: string; memberId: number; name: string }> {
@@ -162,12 +178,12 @@ async function beginHere(
   const log = await openLog(await diskOf(join(dataDir, 'replica'), logStore), { group: 0, loose: false })
   try {
     const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
-    const reborn = rebornAs(words, LEVEL)
+    const identity = newRestoredIdentity(words, MAX_CLUSTER_VERSION)
     const memberId = memberIdOf(words[11]!, words[12]!)
     const address = replicaAddressOf(config) ?? ''
     const pieces = () => readFilePieces(file)
-    await restoreExport({ ...reborn, log, name, address, memberId, pieces, level: LEVEL })
-    return { clusterId: reborn.clusterId, memberId, name }
+    await restoreExport({ ...identity, log, name, address, memberId, pieces, level: MAX_CLUSTER_VERSION })
+    return { clusterId: identity.clusterId, memberId, name }
   } finally {
     await log.close()
   }

@@ -1,5 +1,4 @@
-// How skep ctl speaks TLS: whom it believes, and what to do where it does not. Refuses: to send anything,
-// the token above all, before the certificate was looked at.
+// TLS trust options for `skep ctl`, and explanations of TLS errors.
 
 import type { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -8,7 +7,7 @@ import { checkServerIdentity } from 'node:tls'
 import { certificatesOf } from '@skep/cli/certificates.ts'
 import { UsageError } from '@skep/cli/command.ts'
 
-/** `--ca`: the authorities that the system knows. */
+/** Value of `--ca` that selects the system's trusted CAs. */
 const SYSTEM = 'system'
 
 export const CA_OPTION = [
@@ -17,8 +16,9 @@ export const CA_OPTION = [
 ] as const
 
 /**
- * For requests by https; null: plain HTTP. A certificate in the file that the server itself shows counts
- * whatever its names: replicas may show one that is made for their clients. Throws: UsageError.
+ * Returns the HTTPS options for `--ca`, or null for plain HTTP. If the server presents a certificate that is
+ * itself in the file, host name verification is skipped, because a replica's certificate may list only its
+ * public names. Throws `UsageError`.
  */
 export function secureOptions(ca: string | undefined): AgentOptions | null {
   if (ca === undefined) return null
@@ -27,8 +27,8 @@ export function secureOptions(ca: string | undefined): AgentOptions | null {
   return {
     ca: known.map((certificate) => certificate.toString()),
     allowPartialTrustChain: true,
-    checkServerIdentity: (host, shown) =>
-      known.some(({ raw }) => raw.equals(shown.raw)) ? undefined : checkServerIdentity(host, shown),
+    checkServerIdentity: (host, presented) =>
+      known.some(({ raw }) => raw.equals(presented.raw)) ? undefined : checkServerIdentity(host, presented),
   }
 }
 
@@ -40,8 +40,8 @@ function certificatesAt(path: string): X509Certificate[] {
   }
 }
 
-/** Codes of OpenSSL and Node, each with its cause and what to do. */
-const FAULTS: readonly (readonly [RegExp, string])[] = [
+/** OpenSSL and Node error codes, each with a cause and a fix. */
+const TLS_ERRORS: readonly (readonly [RegExp, string])[] = [
   [
     /SELF_SIGNED|UNABLE_TO_(VERIFY|GET)|CERT_UNTRUSTED|UNSUITABLE/,
     'shows a certificate that is not of this authority. Name the right one by --ca FILE',
@@ -55,11 +55,12 @@ const FAULTS: readonly (readonly [RegExp, string])[] = [
   [/WRONG_VERSION|PACKET_LENGTH/, 'speaks no TLS: it has no --tls-cert, or --tls off. Ask without --ca'],
 ]
 
-/** What is wrong between the two, as the end of a sentence; null: it is something else. */
-export const tlsFault = (cause: unknown): string | null => {
+/** Explains a TLS error as text to append to the URL. Returns null if it is not a known TLS error. */
+export const explainTlsError = (cause: unknown): string | null => {
   const { code = '', message = '' } = (cause ?? {}) as { code?: string; message?: string }
   return (
-    FAULTS.find(([pattern]) => pattern.test(`${code} ${message.toUpperCase().replaceAll(' ', '_')}`))?.[1] ??
-    null
+    TLS_ERRORS.find(([pattern]) =>
+      pattern.test(`${code} ${message.toUpperCase().replaceAll(' ', '_')}`),
+    )?.[1] ?? null
   )
 }

@@ -1,5 +1,5 @@
-// skep ctl settings: the replicated settings; `name=value` words are spelled and limited like the options
-// that seed the same settings. Refuses: options that are not settings of the cluster.
+// Implements `skep ctl settings`, which shows and changes the replicated cluster settings. `name=value`
+// arguments use the names and limits of the options that set the initial values.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { UsageError } from '@skep/cli/command.ts'
@@ -12,12 +12,12 @@ import {
 import { counted } from '@skep/wire/words.ts'
 import { OPTIONS } from '../config/options.ts'
 import { TABLE } from '../config/table.ts'
-import { settingWord } from '../control/settings.ts'
-import type { Asked, Call } from './asked.ts'
-import { allKeys, allTickets } from './pages.ts'
+import { settingApiValue } from '../control/settings.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
+import { allKeys, allPasskeys } from './pages.ts'
 import { settingsTable, toJson } from './table.ts'
 
-export const SETTINGS_CALLS: readonly Call[] = [
+export const SETTINGS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'settings',
     summary: 'The replicated settings: get, or set name=value ...',
@@ -29,7 +29,7 @@ export const SETTINGS_CALLS: readonly Call[] = [
   },
 ]
 
-/** Settings by the flag that seeds them. */
+/** Settings by the name of their flag. */
 const SETTINGS = {
   interval: 'intervalSeconds',
   'interval-max': 'intervalMaxSeconds',
@@ -44,7 +44,7 @@ const SETTINGS = {
 const SETTING_NAMES = Object.keys(SETTINGS) as readonly (keyof typeof SETTINGS)[]
 
 async function settings(
-  { client, json, print, note }: Asked,
+  { client, json, print, note }: CtlContext,
   action = 'get',
   ...words: string[]
 ): Promise<undefined> {
@@ -53,11 +53,11 @@ async function settings(
   if (action === 'set' && words.length === 0)
     throw new UsageError('settings set needs name=value, such as interval=20m')
   if (action === 'get' && words.length > 0) throw new UsageError('settings get takes nothing more')
-  const { settings: inForce } =
-    action === 'get' ? await client.getSettings({}) : await client.changeSettings(readSettingWords(words))
-  print(json ? toJson('settings', inForce!) : settingsTable(inForce!))
-  if (action === 'get' || inForce?.tickets !== TicketMode.REQUIRED) return
-  const tickets = await allTickets(client)
+  const { settings: current } =
+    action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(words))
+  print(json ? toJson('settings', current!) : settingsTable(current!))
+  if (action === 'get' || current?.tickets !== TicketMode.REQUIRED) return
+  const tickets = await allPasskeys(client)
   const keys = await allKeys(client)
   note(
     tickets.length === 0
@@ -67,8 +67,8 @@ async function settings(
   )
 }
 
-/** Throws `UsageError` for an unknown name or a value out of its limits. */
-function readSettingWords(words: readonly string[]): MessageInitShape<typeof ChangeSettingsRequestSchema> {
+/** Parses `name=value` arguments. Throws `UsageError` for an unknown name or an out-of-range value. */
+function parseSettings(words: readonly string[]): MessageInitShape<typeof ChangeSettingsRequestSchema> {
   const change: Record<string, unknown> = {}
   for (const word of words) {
     const equals = word.indexOf('=')
@@ -81,7 +81,7 @@ function readSettingWords(words: readonly string[]): MessageInitShape<typeof Cha
     if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${OPTIONS[key].type.limits}`)
     const value = optionValue(TABLE, key, word.slice(equals + 1))
     if (value === undefined) throw new UsageError(`${word}: ${name} must be ${OPTIONS[key].type.limits}`)
-    change[key] = settingWord(key, value)
+    change[key] = settingApiValue(key, value)
   }
   return change
 }

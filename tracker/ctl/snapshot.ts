@@ -1,5 +1,5 @@
-// skep ctl snapshot: takes one, saves the table as a file, checks such a file; restore.ts brings one back.
-// Refuses: a file that is not whole.
+// Implements `skep ctl snapshot`: take a Raft snapshot, save a backup file, or verify one. Restoring is in
+// restore.ts.
 
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
@@ -14,14 +14,14 @@ import {
   rewritten,
   saveExport,
 } from '../replica/transfer/export.ts'
-import type { Birth } from '../swarm/entry.ts'
+import type { BootstrapRecord } from '../swarm/entry.ts'
 import { PAGE } from '../swarm/layout.ts'
-import { anonymous } from '../swarm/snapshot-keys.ts'
-import { type Asked, type Call, KEYS } from './asked.ts'
-import { piecesOf, readable, restore } from './restore.ts'
+import { anonymizeSnapshot } from '../swarm/snapshot-keys.ts'
+import { type CtlContext, type CtlSubcommand, KEYS } from './asked.ts'
+import { piecesOf, restore, verifyBackup } from './restore.ts'
 import { toJson } from './table.ts'
 
-export const SNAPSHOT_CALLS: readonly Call[] = [
+export const SNAPSHOT_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'snapshot',
     summary: 'Take a snapshot, save it as a file, bring one back.',
@@ -41,32 +41,32 @@ export const SNAPSHOT_CALLS: readonly Call[] = [
 
 const ACTIONS = ['take', 'save', 'check', 'restore']
 
-/** `take` is asked of the replica; the others need a file. */
-async function snapshot(asked: Asked, action = 'take', file?: string): Promise<number | undefined> {
+/** Dispatches on the action. All actions except `take` need a file. */
+async function snapshot(context: CtlContext, action = 'take', file?: string): Promise<number | undefined> {
   if (!ACTIONS.includes(action))
     throw new UsageError(`snapshot ${action}: take, save, check or restore${suggestion(action, ACTIONS)}`)
   if (action === 'take' && file !== undefined)
     throw new UsageError('snapshot take writes to the data folder and takes no file: snapshot save FILE')
-  if (action === 'take') return await take(asked)
+  if (action === 'take') return await take(context)
   if (file === undefined) throw new UsageError(`snapshot ${action} needs a file`)
-  if (action === 'save') return await save(asked, file)
-  return action === 'check' ? await check(asked, file) : await restore(asked, file)
+  if (action === 'save') return await save(context, file)
+  return action === 'check' ? await check(context, file) : await restore(context, file)
 }
 
-async function take({ client, json, print }: Asked): Promise<undefined> {
-  const answer = await client.snapshot({})
+async function take({ client, json, print }: CtlContext): Promise<undefined> {
+  const response = await client.snapshot({})
   print(
     json
-      ? toJson('snapshot', answer)
-      : `snapshot at index ${answer.snapshotIndex} is on disk, and the log is cut`,
+      ? toJson('snapshot', response)
+      : `snapshot at index ${response.snapshotIndex} is on disk, and the log is cut`,
   )
 }
 
-async function save({ client, json, print, note }: Asked, file: string): Promise<number | undefined> {
+async function save({ client, json, print, note }: CtlContext, file: string): Promise<number | undefined> {
   const bytes = await saveExport(file, anonymousFile(piecesOf(client.saveSnapshot({})))).catch(
     (error: unknown) => {
       if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
-      note(`${file}: ${saveFault(error as NodeJS.ErrnoException)}`)
+      note(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`)
       return null
     },
   )
@@ -76,33 +76,33 @@ async function save({ client, json, print, note }: Asked, file: string): Promise
   return
 }
 
-function saveFault({ code, message }: NodeJS.ErrnoException): string {
+function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
   if (code === 'ENOENT') return 'its folder is not there: make it first, or name another one'
   return code === 'EACCES' ? 'this user may not write there: name another folder' : message
 }
 
-/** Laid anew: in which order a table lies would say something of the secret by which it is laid. */
+/**
+ * Rehashes the table with a random seed, because its original order would leak information about the
+ * cluster's hash key.
+ */
 function anonymousFile(pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
   const hashSeed = randomBytes(4).readInt32LE()
   return rewritten(
     pieces,
-    (birth) => ({ ...(birth as Birth), hashSeed, level: 1 }),
-    (chunks) => anonymous(chunks, hashSeed),
+    (birth) => ({ ...(birth as BootstrapRecord), hashSeed, level: 1 }),
+    (chunks) => anonymizeSnapshot(chunks, hashSeed),
   )
 }
 
-/**
- * `412.0 MiB, the table of cluster 01ab... as of entry 1234, made for 1,000,000 torrents and 5,000,000 IPv4
- * peers`.
- */
+/** Describes a backup file: its size, cluster ID, log index and table capacity. */
 function describe({ clusterId, index, birth }: ExportHeader, fileBytes: number): string {
-  const { limits } = birth as Birth
-  const room = `${counted(limits.torrents, 'torrent')} and ${counted(limits.pages4 * PAGE, 'IPv4 peer')}`
-  return `${size(BigInt(fileBytes))}, whole: the table of cluster ${clusterId} as of entry ${index}, with room for ${room}`
+  const { limits } = birth as BootstrapRecord
+  const capacity = `${counted(limits.torrents, 'torrent')} and ${counted(limits.pages4 * PAGE, 'IPv4 peer')}`
+  return `${size(BigInt(fileBytes))}, whole: the table of cluster ${clusterId} as of entry ${index}, with room for ${capacity}`
 }
 
-async function check({ json, print, note }: Asked, file: string): Promise<number | undefined> {
-  const header = await readable(file, note)
+async function check({ json, print, note }: CtlContext, file: string): Promise<number | undefined> {
+  const header = await verifyBackup(file, note)
   if (typeof header === 'number') return header
   print(
     json ? JSON.stringify({ file, ...header }, null, 2) : `${file}: ${describe(header, statSync(file).size)}`,

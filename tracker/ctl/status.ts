@@ -1,10 +1,9 @@
-// skep ctl status: how the replica stands, once or each second.
-// Refuses: to judge; doctor does.
+// Implements `skep ctl status`, which prints the replica's status once or every second.
 
-import type { Asked, Call } from './asked.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 import { statusTable, toJson } from './table.ts'
 
-export const STATUS_CALLS: readonly Call[] = [
+export const STATUS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'status',
     summary: 'How the replica stands.',
@@ -13,15 +12,15 @@ export const STATUS_CALLS: readonly Call[] = [
   },
 ]
 
-async function status({ client, json, options, print }: Asked): Promise<number | undefined> {
+async function status({ client, json, options, print }: CtlContext): Promise<number | undefined> {
   if (options.watch !== true) {
-    const answer = await client.status({})
-    print(json ? toJson('status', answer) : statusTable(answer))
+    const response = await client.status({})
+    print(json ? toJson('status', response) : statusTable(response))
     return
   }
-  for await (const { status: answer } of client.watch({})) {
-    if (answer === undefined) continue
-    if (json) print(toJson('status', answer, false))
-    else print(`${process.stdout.isTTY ? '\u001b[H\u001b[2J' : ''}${statusTable(answer)}`)
+  for await (const { status: response } of client.watch({})) {
+    if (response === undefined) continue
+    if (json) print(toJson('status', response, false))
+    else print(`${process.stdout.isTTY ? '\u001b[H\u001b[2J' : ''}${statusTable(response)}`)
   }
 }

@@ -1,14 +1,13 @@
-// skep ctl: ending a replica so that no client notices, and taking it out of service before.
-// Refuses: waiting for the process itself to be gone; whoever started it sees that.
+// Implements `skep ctl drain`, `stop` and `start`. `stop` does not wait for the process to exit.
 
 import { setTimeout as wait } from 'node:timers/promises'
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE, TEMPORARY } from '@skep/cli/exit-codes.ts'
 import { parseMilliseconds } from '@skep/cli/values.ts'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { Asked, Call } from './asked.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 
-export const STOP_CALLS: readonly Call[] = [
+export const STOP_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'drain',
     summary: 'Lead no more, be not ready, and answer on: before a stop.',
@@ -36,26 +35,28 @@ export const STOP_CALLS: readonly Call[] = [
   },
 ]
 
-/** A start that takes longer is left to itself, milliseconds; and between two looks. */
-const START_MS = 60_000
-const LOOK_MS = 200
-/** How long requests are still answered where nothing else is said. */
-const FOR = '5s'
+/** How long `start` waits for the replica, and its polling interval. */
+const START_TIMEOUT_MS = 60_000
+const POLL_MS = 200
+/** Default drain duration. */
+const DEFAULT_DRAIN = '5s'
 
-/** `drain --for 5s`: hands leadership over, is not ready, answers for so long; then it may be ended. */
-async function drain(asked: Asked): Promise<undefined> {
-  const { client, json, options, print } = asked
+/**
+ * Transfers leadership and fails readiness, then keeps serving for `--for`. The replica can then be stopped.
+ */
+async function drain(context: CtlContext): Promise<undefined> {
+  const { client, json, options, print } = context
   const undo = options.undo === true
-  const { message } = await client.drain({ forMs: undo ? 0 : durationOf(options.for ?? FOR), undo })
+  const { message } = await client.drain({ forMs: undo ? 0 : durationOf(options.for ?? DEFAULT_DRAIN), undo })
   print(json ? JSON.stringify({ message }) : message)
 }
 
-/** `stop`, `stop --drain`, `stop --purge`, `stop --stay`. */
-async function stop(asked: Asked): Promise<undefined> {
-  const { client, json, options, print } = asked
+/** Stops the replica, optionally after a drain. */
+async function stop(context: CtlContext): Promise<undefined> {
+  const { client, json, options, print } = context
   if (options.drain !== true && options.for !== undefined) throw new UsageError('--for goes with --drain')
   if (options.drain === true) {
-    const { message } = await client.drain({ forMs: durationOf(options.for ?? FOR) })
+    const { message } = await client.drain({ forMs: durationOf(options.for ?? DEFAULT_DRAIN) })
     if (!json) print(message)
   }
   const keepControl = options.stay === true
@@ -64,21 +65,21 @@ async function stop(asked: Asked): Promise<undefined> {
   print(json ? '{}' : keepControl ? 'the replica stops; skep ctl start starts it again' : 'the replica stops')
 }
 
-/** Waits until it answers again, or says why it does not start. */
-async function start({ client, json, print }: Asked): Promise<number | undefined> {
+/** Starts a stopped replica and waits until it serves, or prints why it does not. */
+async function start({ client, json, print }: CtlContext): Promise<number | undefined> {
   await client.start({})
-  const by = performance.now() + START_MS
+  const deadline = performance.now() + START_TIMEOUT_MS
   for (;;) {
     const { name, state, notReady } = await client.status({})
     if (state === State.SERVING) {
       print(json ? JSON.stringify({ name }) : `${name} runs and answers`)
       return undefined
     }
-    if (state === State.STOPPED || performance.now() > by) {
+    if (state === State.STOPPED || performance.now() > deadline) {
       print(json ? JSON.stringify({ name, notReady }) : `${name} does not answer: ${notReady}`)
       return state === State.STOPPED ? FAILURE : TEMPORARY
     }
-    await wait(LOOK_MS)
+    await wait(POLL_MS)
   }
 }
 

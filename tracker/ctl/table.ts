@@ -1,4 +1,4 @@
-// What skep ctl prints: tables for people, JSON for programs. Refuses: asking anything.
+// Output formatting for `skep ctl`: text tables and JSON.
 
 import { type JsonValue, toJson as messageToJson } from '@bufbuild/protobuf'
 import { showMilliseconds } from '@skep/cli/values.ts'
@@ -20,7 +20,7 @@ import {
   TopResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { counted, rounded, size } from '@skep/wire/words.ts'
-import { type Ports, placesOf, portsOf, tiersOf } from './announce-list.ts'
+import { memberEndpoints, type Ports, portsOf, tiersOf } from './announce-list.ts'
 import type { Finding } from './finding.ts'
 
 const SCHEMAS = {
@@ -33,13 +33,13 @@ const SCHEMAS = {
   top: TopResponseSchema,
 } as const
 
-/** Protobuf's JSON: 64-bit numbers are strings, enumerations names. */
+/** Formats a message as protobuf JSON, in which 64-bit numbers are strings and enums are names. */
 export function toJson(kind: keyof typeof SCHEMAS, message: object, indented = true): string {
   const value: JsonValue = messageToJson(SCHEMAS[kind], message as never, { alwaysEmitImplicit: true })
   return JSON.stringify(value, null, indented ? 2 : 0)
 }
 
-/** Rows with aligned first column. */
+/** Formats name-value rows with the values aligned. */
 function table(rows: readonly (readonly [string, string])[]): string {
   const width = Math.max(...rows.map(([name]) => name.length)) + 2
   return rows.map(([name, value]) => `${name.padEnd(width)}${value}`).join('\n')
@@ -65,17 +65,17 @@ export function statusTable({
   httpsOnly,
   tickets,
 }: StatusResponse): string {
-  const share = (used = 0n, room = 0n): string => `${number(used)} of ${number(room)}`
+  const share = (used = 0n, capacity = 0n): string => `${number(used)} of ${number(capacity)}`
   const rows: [string, string][] = [
     [
       'replica',
-      `${name}${called(raft?.members.find((m) => m.self))}, version ${version}, up ${showMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
+      `${name}${shortId(raft?.members.find((m) => m.self))}, version ${version}, up ${showMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
     ],
     ['state', `${State[state].toLowerCase()}${draining ? ', being drained' : ''}`],
     ...(notReady === '' || draining ? [] : [['not ready', notReady] as [string, string]]),
     ...warnings.map((warning): [string, string] => ['warning', warning]),
   ]
-  // Before its birth a replica has nothing else to tell.
+  // Before bootstrap there is no Raft or table state to show.
   if (birthAwaits !== '') return table(rows)
   rows.push(
     [
@@ -87,7 +87,9 @@ export function statusTable({
       `applied ${raft?.appliedIndex}, committed ${raft?.commitIndex}, last ${raft?.lastIndex}; ${size(disk?.logBytes ?? 0n)}, snapshot at ${disk?.snapshotIndex}`,
     ],
     ['level', `${raft?.level}${raft?.levelAwaits ? `; it will be raised: ${raft.levelAwaits}` : ''}`],
-    ...(tickets === TicketMode.UNSPECIFIED ? [] : [['tickets', TICKETS[tickets] ?? '?'] as [string, string]]),
+    ...(tickets === TicketMode.UNSPECIFIED
+      ? []
+      : [['tickets', PASSKEY_MODES[tickets] ?? '?'] as [string, string]]),
     ['disk', `${size(disk?.freeBytes ?? 0n)} free${disk?.full ? ', FULL: changes are refused' : ''}`],
     ['torrents', share(swarm?.torrents, swarm?.torrentsCapacity)],
     [
@@ -100,40 +102,43 @@ export function statusTable({
     ],
     ...(raft?.members ?? []).map((member): [string, string] => [
       'member',
-      [`${member.name || '?'}${called(member)}`, ...standing(member, raft?.leaderId ?? 0n)].join(', '),
+      [`${member.name || '?'}${shortId(member)}`, ...describeMember(member, raft?.leaderId ?? 0n)].join(', '),
     ]),
     ...tiers(raft, portsOf({ udpPort, httpPort, httpsOnly })),
   )
   return table(rows)
 }
 
-const TICKETS: Readonly<Record<number, string>> = {
+const PASSKEY_MODES: Readonly<Record<number, string>> = {
   [TicketMode.OFF]: 'off: whoever asks is served',
   [TicketMode.OPTIONAL]: 'optional: whoever asks is served, and who has a ticket is counted',
   [TicketMode.REQUIRED]: 'required: only who has a ticket, or signs with a key, is served',
 }
 
-/** The small number by which people call a member. */
-const called = (member: Member | undefined): string =>
+/** Formats a member's short ID (`--id`), or returns '' if it has none. */
+const shortId = (member: Member | undefined): string =>
   member === undefined || member.number === 0 ? '' : ` (ID ${member.number})`
 
-/** Announce URLs as replicas know each other, a tier each; where to get those that clients can use. */
+/**
+ * Returns a row for each announce URL tier, using the replicas' internal addresses. If there are none, points
+ * to `announce-list`.
+ */
 function tiers(raft: StatusResponse['raft'], ports: Ports): [string, string][] {
-  // A version that does not say where it takes announces.
+  // Older versions do not report their announce ports.
   if (raft === undefined || ports.udp === 0) return []
-  const places = placesOf(raft, ports)
-  if (places.length === 0)
+  const endpoints = memberEndpoints(raft, ports)
+  if (endpoints.length === 0)
     return [
       [
         'announce',
         `UDP port ${ports.udp}, HTTP port ${ports.http}; skep ctl announce-list HOST: URLs to paste`,
       ],
     ]
-  return tiersOf(places).map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])
+  return tiersOf(endpoints).map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])
 }
 
-/** What is worth saying of a member, in words. */
-const standing = (m: Member, leader: bigint): string[] => [
+/** Returns phrases that describe a member's role and health. */
+const describeMember = (m: Member, leader: bigint): string[] => [
   m.voter ? 'voter' : 'learner',
   ...(m.id === leader ? ['leader'] : []),
   ...(m.self ? ['this replica'] : m.connection === '' ? [] : [m.connection]),
@@ -146,11 +151,11 @@ const HEAD = [
   'member ID',
 ] as const
 
-/** The cluster as one replica sees it; `-`: only the leader knows. */
+/** Formats the members as seen by one replica. `-` marks values that only the leader knows. */
 export function membersTable({ raft, warnings }: StatusResponse): string {
   const { members = [], leaderId = 0n, transfers = [], awaits = '' } = raft ?? {}
   const leads = members.some((m) => m.self && m.id === leaderId)
-  // Followers hear of each other only through the leader.
+  // Followers have no direct contact with each other.
   const heard = (m: Member): string =>
     m.heardMsAgo === undefined ? (leads ? 'never' : '-') : `${(m.heardMsAgo / 1000).toFixed(1)} s ago`
   const rows = [...members]
@@ -187,7 +192,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
   return lines.join('\n')
 }
 
-/** Lines with a head, each column as wide as it needs. */
+/** Formats rows under a header, with each column as wide as its widest cell. */
 export function columns(head: readonly string[], rows: readonly (readonly string[])[]): string {
   const lines = [head, ...rows]
   const widths = head.map((_, i) => Math.max(...lines.map((row) => row[i]!.length)) + 2)
@@ -219,7 +224,7 @@ export function settingsTable(settings: Settings): string {
 
 const MARKS = { good: 'ok  ', fair: 'note', bad: 'BAD ' } as const
 
-export const faultsTable = (findings: readonly Finding[]): string =>
+export const findingsTable = (findings: readonly Finding[]): string =>
   findings
     .map(({ verdict, what, mend }) => `${MARKS[verdict]}  ${what}${mend === '' ? '' : `\n      ${mend}`}`)
     .join('\n')

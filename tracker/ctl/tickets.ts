@@ -1,5 +1,6 @@
-// skep ctl tickets: personal announce URLs for clients that nobody changed: who has one, what came by it, new
-// ones, revoked ones. Refuses: to make a ticket; the cluster does.
+// Implements `skep ctl tickets`, which manages passkeys: personal announce URLs that work with unmodified
+// clients. It lists them with their usage, and adds, shows, revokes and rotates them. The cluster generates
+// the passkeys.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
@@ -7,17 +8,17 @@ import { harmless } from '@skep/cli/screen.ts'
 import { type Ticket, TicketMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { rounded, size } from '@skep/wire/words.ts'
 import { readInfoHash } from '../access/info-hash-list.ts'
-import { placesOf, portsOf, tiersOf } from './announce-list.ts'
-import type { Asked, Call } from './asked.ts'
+import { memberEndpoints, portsOf, tiersOf } from './announce-list.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 import { EXPIRES, expiryText, isoTime, lifetimeOf, seenText } from './lifetime.ts'
-import { noneCalled } from './names.ts'
-import { allTickets } from './pages.ts'
+import { withNameSuggestion } from './names.ts'
+import { allPasskeys } from './pages.ts'
 import { columns } from './table.ts'
 
 const ACTIONS = ['list', 'add', 'show', 'revoke', 'rotate'] as const
 const SORTS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
 
-export const TICKETS_CALLS: readonly Call[] = [
+export const PASSKEY_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'tickets',
     summary: 'Personal announce URLs of a private tracker: list, add, show, revoke, rotate.',
@@ -37,41 +38,41 @@ export const TICKETS_CALLS: readonly Call[] = [
       ['skep ctl tickets --sort ratio', 'who gives least for what they take comes first'],
       ['skep ctl tickets revoke ada', 'every replica refuses that ticket'],
     ],
-    run: tickets,
+    run: passkeys,
   },
 ]
 
-async function tickets(asked: Asked, action = 'list', name?: string): Promise<undefined> {
+async function passkeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
   if (!(ACTIONS as readonly string[]).includes(action))
     throw new UsageError(`tickets ${action}: list, add, show, revoke or rotate${suggestion(action, ACTIONS)}`)
   const alone = action === 'list' || action === 'rotate'
   if (alone && name !== undefined) throw new UsageError(`tickets ${action} takes no name`)
   if (!alone && name === undefined) throw new UsageError(`tickets ${action} needs a name: whom is it for?`)
-  if (action === 'list') await list(asked)
-  else if (action === 'rotate') await rotate(asked)
-  else if (action === 'revoke') await revoke(asked, name!)
-  else await tell(asked, name!, action === 'add')
+  if (action === 'list') await list(context)
+  else if (action === 'rotate') await rotate(context)
+  else if (action === 'revoke') await revoke(context, name!)
+  else await printUrls(context, name!, action === 'add')
 }
 
-async function list({ client, json, options, print, note }: Asked): Promise<void> {
+async function list({ client, json, options, print, note }: CtlContext): Promise<void> {
   const sort = String(options.sort ?? 'name')
   if (!(SORTS as readonly string[]).includes(sort))
     throw new UsageError(`--sort ${sort}: ${SORTS.join(', ')}${suggestion(sort, SORTS)}`)
-  const all = await allTickets(client)
+  const all = await allPasskeys(client)
   const sorted = all.toSorted(ORDERS[sort as keyof typeof ORDERS])
   if (json) print(JSON.stringify(sorted.map(jsonOf), null, 2))
   else if (all.length === 0) note('there is no ticket yet: skep ctl tickets add NAME makes one')
   else print(columns(HEAD, sorted.map(rowOf)))
 }
 
-/** Down by up: 0 where nothing was taken. */
+/** Returns the share ratio (uploaded over downloaded), or Infinity if nothing was downloaded. */
 const ratioOf = ({ uploadedBytes, downloadedBytes }: Ticket): number =>
   downloadedBytes === 0n ? Number.POSITIVE_INFINITY : Number(uploadedBytes) / Number(downloadedBytes)
 
 const seenAgo = ({ seenSecondsAgo }: Ticket): number => Number(seenSecondsAgo ?? Number.MAX_SAFE_INTEGER)
 const byName = (a: Ticket, b: Ticket): number => a.name.localeCompare(b.name, 'en', { numeric: true })
 
-/** Names and ratios rise, amounts fall: what somebody looks for comes first. */
+/** Sort orders. Names, ratios and time since last seen ascend, while peer counts and byte totals descend. */
 const ORDERS: Readonly<Record<(typeof SORTS)[number], (a: Ticket, b: Ticket) => number>> = {
   name: byName,
   peers: (a, b) => b.peers - a.peers || byName(a, b),
@@ -109,16 +110,18 @@ const jsonOf = (ticket: Ticket): object => ({
   seenSecondsAgo: ticket.seenSecondsAgo === undefined ? null : Number(ticket.seenSecondsAgo),
 })
 
-/** The URLs of a new ticket, or of one that there is. */
-async function tell(asked: Asked, name: string, isNew: boolean): Promise<void> {
-  const { client, json, options, print, note } = asked
-  const { ticket, text } = isNew ? await client.addTicket(wishOf(name, options)) : await shown(asked, name)
+/** Prints the announce URLs of a new or existing passkey. */
+async function printUrls(context: CtlContext, name: string, isNew: boolean): Promise<void> {
+  const { client, json, options, print, note } = context
+  const { ticket, text } = isNew
+    ? await client.addTicket(addRequestOf(name, options))
+    : await fetchPasskey(context, name)
   const status = await client.status({})
-  const places = placesOf(status.raft, portsOf(status))
-  // A replica that is alone has no address for others: its own is as good.
-  const known = places.length > 0 ? places : [{ ...portsOf(status), host: '127.0.0.1' }]
+  const endpoints = memberEndpoints(status.raft, portsOf(status))
+  // A standalone replica has no advertised address, so fall back to loopback.
+  const known = endpoints.length > 0 ? endpoints : [{ ...portsOf(status), host: '127.0.0.1' }]
   const tiers = ['http', 'udp'].flatMap((protocol) =>
-    tiersOf(known, protocol as 'http' | 'udp').map(([url]) => [withTicket(url!, text)]),
+    tiersOf(known, protocol as 'http' | 'udp').map(([url]) => [withPasskey(url!, text)]),
   )
   if (json)
     print(
@@ -130,23 +133,26 @@ async function tell(asked: Asked, name: string, isNew: boolean): Promise<void> {
     )
   else print(tiers.join('\n\n'))
   note(`whoever has one of these URLs is taken for ${harmless(name)}: give them to nobody else`)
-  if (places.length === 0) note('put the name that clients know this replica by in place of 127.0.0.1')
+  if (endpoints.length === 0) note('put the name that clients know this replica by in place of 127.0.0.1')
   note('udp:// carries a ticket in clients made with libtorrent, such as qBittorrent; others need http://')
   if (status.tickets === TicketMode.OFF)
     note('tickets are not looked at yet: skep ctl settings set tickets=required (or optional)')
 }
 
-/** `/t/TICKET/announce` by HTTP, `?t=TICKET` by UDP: URL data (BEP 41). */
-const withTicket = (url: string, ticket: string): string =>
+/**
+ * Adds a passkey to an announce URL: `/t/PASSKEY/announce` for HTTP, and `?t=PASSKEY` as URL data for UDP
+ * (BEP 41).
+ */
+const withPasskey = (url: string, ticket: string): string =>
   url.startsWith('udp') ? `${url}?t=${ticket}` : url.replace(/\/announce$/, `/t/${ticket}/announce`)
 
-async function shown({ client }: Asked, name: string) {
+async function fetchPasskey({ client }: CtlContext, name: string) {
   return await client.getTicket({ name }).catch(async (error: unknown) => {
-    throw await noneCalled(error, name, () => allTickets(client))
+    throw await withNameSuggestion(error, name, () => allPasskeys(client))
   })
 }
 
-function wishOf(name: string, options: Asked['options']) {
+function addRequestOf(name: string, options: CtlContext['options']) {
   const { infoHash, peers } = options as { readonly infoHash?: string; readonly peers?: string }
   const hash = infoHash === undefined ? '' : readInfoHash(infoHash)
   if (hash === null)
@@ -159,16 +165,16 @@ function wishOf(name: string, options: Asked['options']) {
   return { name, infoHash: Buffer.from(hash, 'hex'), lifetimeSeconds: lifetimeOf(options.expires), peersMost }
 }
 
-async function revoke({ client, json, print }: Asked, name: string): Promise<void> {
+async function revoke({ client, json, print }: CtlContext, name: string): Promise<void> {
   await client.revokeTicket({ name }).catch(async (error: unknown) => {
-    throw await noneCalled(error, name, () => allTickets(client))
+    throw await withNameSuggestion(error, name, () => allPasskeys(client))
   })
   print(
     json ? '{}' : `the ticket of ${harmless(name)} is refused from now on, and its peers leave the swarms`,
   )
 }
 
-async function rotate({ client, json, print, note }: Asked): Promise<void> {
+async function rotate({ client, json, print, note }: CtlContext): Promise<void> {
   const { generation } = await client.rotateTicketKey({})
   print(json ? JSON.stringify({ generation }) : `tickets are made with key ${generation} from now on`)
   note(

@@ -1,6 +1,6 @@
-// skep ctl token: tokens of the control API. Two are made from the network key, without asking a replica;
-// the others have a name and a role, and are made and revoked by the cluster. Refuses: to show one of those
-// again.
+// Implements `skep ctl token`. The `read` and `control` tokens are derived from the network key without
+// contacting a replica. Named tokens have a role, are issued and revoked by the cluster, and are shown only
+// once.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
@@ -9,19 +9,19 @@ import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/clus
 import { TOKEN_ROLES } from '../control/credential-calls.ts'
 import { ROLES, type Role } from '../control/roles.ts'
 import { controlToken, listingToken, networkKeyPath, readNetworkKeys } from '../keys/network-key.ts'
-import type { Asked, Call } from './asked.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 import { EXPIRES, expiryText, isoTime, lifetimeOf } from './lifetime.ts'
-import { noneCalled } from './names.ts'
+import { withNameSuggestion } from './names.ts'
 import { columns } from './table.ts'
 
-/** Made from the network key. */
-const MADE: { readonly [what: string]: (networkKey: string) => string } = {
+/** Tokens that are derived from the network key. */
+const DERIVED_TOKENS: { readonly [what: string]: (networkKey: string) => string } = {
   read: listingToken,
   control: controlToken,
 }
-const ACTIONS = [...Object.keys(MADE), 'list', 'add', 'revoke']
+const ACTIONS = [...Object.keys(DERIVED_TOKENS), 'list', 'add', 'revoke']
 
-export const TOKEN_CALLS: readonly Call[] = [
+export const TOKEN_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'token',
     summary: 'Tokens of the control API: those of the network key, and those with a role of their own.',
@@ -36,39 +36,42 @@ export const TOKEN_CALLS: readonly Call[] = [
       ['skep ctl status --token-file ada.token', 'asks with it'],
       ['skep ctl token revoke ada', 'and what it has opened ends'],
     ],
-    offline: ([action = 'read']) => action in MADE,
+    offline: ([action = 'read']) => action in DERIVED_TOKENS,
     run: token,
   },
 ]
 
-async function token(asked: Asked, action = 'read', name?: string): Promise<undefined> {
-  const { client, json, options, print, note } = asked
+async function token(context: CtlContext, action = 'read', name?: string): Promise<undefined> {
+  const { client, json, options, print, note } = context
   if (!ACTIONS.includes(action))
     throw new UsageError(`token ${action}: read, control, list, add or revoke${suggestion(action, ACTIONS)}`)
   const named = action === 'add' || action === 'revoke'
   if (named !== (name !== undefined))
     throw new UsageError(named ? `token ${action} needs a name` : `token ${action} takes no name`)
-  if (action in MADE) await made(asked, MADE[action]!)
+  if (action in DERIVED_TOKENS) await printDerived(context, DERIVED_TOKENS[action]!)
   else if (action === 'list') {
     const { tokens } = await client.listTokens({})
     if (json) print(JSON.stringify(tokens.map(jsonOf), null, 2))
     else if (tokens.length === 0) note('there is no token but those that are made from the network key')
     else print(columns(['name', 'role', 'expires', 'made'], tokens.map(rowOf)))
   } else if (action === 'add') {
-    const wish = { name: name!, role: roleOf(options.role), lifetimeSeconds: lifetimeOf(options.expires) }
-    const { token: added, text } = await client.addToken(wish)
+    const request = { name: name!, role: roleOf(options.role), lifetimeSeconds: lifetimeOf(options.expires) }
+    const { token: added, text } = await client.addToken(request)
     print(json ? JSON.stringify({ ...jsonOf(added!), token: text }, null, 2) : text)
     note('this token is shown this once: the cluster keeps no more than a hash of it')
   } else {
     await client.revokeToken({ name: name! }).catch(async (error: unknown) => {
-      throw await noneCalled(error, name!, async () => (await client.listTokens({})).tokens)
+      throw await withNameSuggestion(error, name!, async () => (await client.listTokens({})).tokens)
     })
     print(json ? '{}' : `the token ${harmless(name!)} opens nothing any more`)
   }
   return
 }
 
-async function made({ configured, json, print }: Asked, make: (networkKey: string) => string): Promise<void> {
+async function printDerived(
+  { configured, json, print }: CtlContext,
+  make: (networkKey: string) => string,
+): Promise<void> {
   const { dataDir, networkKeyFile } = configured.config
   const { keys } = await readNetworkKeys(networkKeyPath(dataDir, networkKeyFile))
   print(json ? JSON.stringify({ token: make(keys[0]!) }) : make(keys[0]!))
@@ -80,18 +83,18 @@ function roleOf(given: unknown = 'reader'): TokenRole {
   throw new UsageError(`--role ${given}: reader, operator or admin${suggestion(String(given), ROLES)}`)
 }
 
-const wordOf = (role: TokenRole): Role | '?' => ROLES.find((each) => TOKEN_ROLES[each] === role) ?? '?'
+const roleName = (role: TokenRole): Role | '?' => ROLES.find((each) => TOKEN_ROLES[each] === role) ?? '?'
 
 const rowOf = ({ name, role, expiresAt, madeAt }: Token): string[] => [
   harmless(name),
-  wordOf(role),
+  roleName(role),
   expiryText(expiresAt),
   isoTime(madeAt)!.slice(0, 10),
 ]
 
 const jsonOf = ({ name, role, expiresAt, madeAt }: Token): object => ({
   name,
-  role: wordOf(role),
+  role: roleName(role),
   expiresAt: isoTime(expiresAt),
   madeAt: isoTime(madeAt),
 })

@@ -1,12 +1,12 @@
-// skep ctl top: the networks that ask a replica most now, and the torrents that are asked for most.
-// Refuses: to tell it of the whole cluster; each replica knows who asks it.
+// Implements `skep ctl top`, which shows the networks and torrents with the most requests. The figures cover
+// only the queried replica.
 
 import { setTimeout as wait } from 'node:timers/promises'
 import { Fate, type Talker, type TopResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { Asked, Call } from './asked.ts'
+import type { CtlContext, CtlSubcommand } from './asked.ts'
 import { toJson } from './table.ts'
 
-export const TOP_CALLS: readonly Call[] = [
+export const TOP_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'top',
     summary: 'Who asks the replica most now, and for which torrents; again each second, until Ctrl-C.',
@@ -15,23 +15,23 @@ export const TOP_CALLS: readonly Call[] = [
   },
 ]
 
-const AGAIN_MS = 1000
+const REFRESH_MS = 1000
 const NAMED_SHOWN = 20
 
-const FATES: Readonly<Record<Fate, string>> = {
+const ACTION_LABELS: Readonly<Record<Fate, string>> = {
   [Fate.UNSPECIFIED]: '',
   [Fate.SERVED]: '',
   [Fate.HELD]: 'held to a share',
   [Fate.DENIED]: 'denied',
 }
 
-async function top({ client, json, options, print }: Asked): Promise<undefined> {
+async function top({ client, json, options, print }: CtlContext): Promise<undefined> {
   for (;;) {
-    const answer = await client.top({})
+    const response = await client.top({})
     const clear = process.stdout.isTTY && options.once !== true ? '\u001b[H\u001b[2J' : ''
-    print(json ? toJson('top', answer, options.once === true) : clear + topTable(answer))
+    print(json ? toJson('top', response, options.once === true) : clear + topTable(response))
     if (options.once === true) return
-    await wait(AGAIN_MS)
+    await wait(REFRESH_MS)
   }
 }
 
@@ -39,7 +39,7 @@ export function topTable({ networks, torrents, named }: TopResponse): string {
   const rows = (talkers: readonly Talker[], width: number): string[] =>
     talkers.map(({ name, perSecond, share, fate }) => {
       const rate = perSecond < 10 ? perSecond.toFixed(1) : Math.round(perSecond).toLocaleString('en')
-      return `${name.padEnd(width)}${rate.padStart(10)}${`${(share * 100).toFixed(1)} %`.padStart(9)}  ${FATES[fate]}`.trimEnd()
+      return `${name.padEnd(width)}${rate.padStart(10)}${`${(share * 100).toFixed(1)} %`.padStart(9)}  ${ACTION_LABELS[fate]}`.trimEnd()
     })
   const none = ['nobody asks']
   return [

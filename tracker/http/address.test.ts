@@ -1,15 +1,15 @@
-// Addresses of askers: textual forms, mapped IPv4, and who is believed about them.
+// Tests client address parsing, IPv4-mapped addresses and trusted proxy networks.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Asker, parseAddress, TrustedNetworks } from './address.ts'
+import { type ClientAddress, parseAddress, TrustedNetworks } from './address.ts'
 
-const hex = (asker: Asker | null) =>
-  asker === null
+const hex = (client: ClientAddress | null) =>
+  client === null
     ? null
-    : Buffer.from(asker.words.buffer)
+    : Buffer.from(client.words.buffer)
         .toString('hex')
-        .slice(0, asker.v6 ? 32 : 8)
+        .slice(0, client.v6 ? 32 : 8)
 
 const addresses: readonly (readonly [string, string | null])[] = [
   ['127.0.0.1', '7f000001'],
@@ -22,17 +22,17 @@ const addresses: readonly (readonly [string, string | null])[] = [
   ['', null],
   ['localhost', null],
 ]
-for (const [text, wanted] of addresses)
-  test(`address ${text || '(empty)'}`, () => {
-    assert.equal(hex(parseAddress(text)), wanted)
+for (const [text, expected] of addresses)
+  test(`parses or rejects the address ${text || '(empty)'}`, () => {
+    assert.equal(hex(parseAddress(text)), expected)
   })
 
-test('the external ip is the address as a bencoded string', () => {
+test('encodes the external IP as a bencoded string', () => {
   assert.equal(parseAddress('65.66.67.68')!.externalIp, '4:ABCD')
   assert.equal(parseAddress('::ffff:65.66.67.68')!.externalIp, '4:ABCD')
 })
 
-test('what is no network is named when it is refused', () => {
+test('throws a RangeError that names the invalid network', () => {
   for (const bad of ['10.0.0.0/33', '10.0.0/8', 'proxy.example', '::/129', '1.2.3.4/', '1.2.3.4/x'])
     assert.throws(() => new TrustedNetworks([bad]), {
       name: 'RangeError',
@@ -42,7 +42,7 @@ test('what is no network is named when it is refused', () => {
 
 const networks = new TrustedNetworks(['10.0.0.0/8', '2001:db8:1::/48', '192.0.2.7'])
 
-test('networks of both families, single addresses and mapped addresses are known', () => {
+test('matches IPv4 and IPv6 networks, single addresses and IPv4-mapped addresses', () => {
   for (const inside of ['10.1.2.3', '::ffff:10.1.2.3', '2001:db8:1:2::3', '192.0.2.7'])
     assert(networks.has(inside), inside)
   for (const outside of ['11.1.2.3', '::ffff:11.1.2.3', '2001:db8:2::3', '192.0.2.8', 'x'])
@@ -65,7 +65,7 @@ const chains: readonly (readonly [string, string, string | null])[] = [
   ['no address behind a trusted hop', 'unknown, 10.1.1.1', null],
   ['nothing', '', null],
 ]
-for (const [name, header, wanted] of chains)
+for (const [name, header, expected] of chains)
   test(`X-Forwarded-For: ${name}`, () => {
-    assert.equal(hex(networks.client(header)), wanted)
+    assert.equal(hex(networks.client(header)), expected)
   })

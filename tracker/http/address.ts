@@ -1,43 +1,46 @@
-// Who asks: addresses between text and raw words, trusted networks, and the client's address behind proxies.
-// Refuses: to believe a header that did not come through a trusted network, and any parameter; to take the
-// next best word where a trusted one cannot be used.
+// Client addresses: conversion between text and binary form, trusted networks, and finding the client's
+// address behind proxies. Only a header from a trusted network can override the socket address; query
+// parameters never can. If such a header is unusable, there is no fallback to another address.
 
 import { BlockList, isIP } from 'node:net'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
 import { addressClass4, addressClass6 } from '../swarm/address.ts'
 
-/** An asker's address: IPv4 in word 0, IPv6 in words 0-3, raw network bytes; IPv4-mapped IPv6 is IPv4. */
-export type Asker = {
+/**
+ * A client's address in network byte order: IPv4 in word 0, IPv6 in words 0-3. IPv4-mapped IPv6 addresses are
+ * stored as IPv4.
+ */
+export type ClientAddress = {
   readonly v6: boolean
   readonly words: Int32Array
-  /** The address as a bencoded string (BEP 24), one character a byte. */
+  /** The address as a bencoded string (BEP 24), with one character per byte. */
   readonly externalIp: string
 }
 
 /**
- * Reads what Node calls `remoteAddress`, or any textual address; null if it is none. Zones (`%eth0`) are cut
- * off.
+ * Parses a textual address such as Node's `remoteAddress`, ignoring any zone (`%eth0`). Returns null if the
+ * text is not an IP address.
  */
-export function parseAddress(text: string): Asker | null {
+export function parseAddress(text: string): ClientAddress | null {
   const zone = text.indexOf('%')
   const address = zone < 0 ? text : text.slice(0, zone)
   const bytes = address.includes(':') ? parseIPv6(address) : parseIPv4(address)
-  return bytes === null ? null : askerFrom(bytes)
+  return bytes === null ? null : clientAddressFromBytes(bytes)
 }
 
-/** Of 4 or 16 bytes in network order; the latter may be IPv4 as mapped. */
-export function askerFrom(bytes: Uint8Array): Asker {
+/** Builds an address from 4 or 16 bytes in network order. An IPv4-mapped address becomes IPv4. */
+export function clientAddressFromBytes(bytes: Uint8Array): ClientAddress {
   const mapped =
     bytes.length === 16 && bytes[10] === 255 && bytes[11] === 255 && bytes.every((b, i) => i > 9 || b === 0)
-  return askerOf(mapped ? bytes.slice(12) : bytes)
+  return buildClientAddress(mapped ? bytes.slice(12) : bytes)
 }
 
-export function addressText({ v6, words }: Asker): string {
+export function addressText({ v6, words }: ClientAddress): string {
   const bytes = new Uint8Array(words.buffer)
   return v6 ? formatIPv6(bytes, 0) : formatIPv4(bytes, 0)
 }
 
-function askerOf(bytes: Uint8Array): Asker {
+function buildClientAddress(bytes: Uint8Array): ClientAddress {
   const padded = new Uint8Array(16)
   padded.set(bytes)
   return {
@@ -47,20 +50,20 @@ function askerOf(bytes: Uint8Array): Asker {
   }
 }
 
-/** Networks whose word about a client's address is taken, given as addresses or CIDR blocks. */
+/** The networks that are trusted to report a client's address, given as addresses or CIDR blocks. */
 export class TrustedNetworks {
   private readonly list = new BlockList()
   readonly any: boolean
 
-  /** Throws a RangeError that names the entry which is no network. */
+  /** Throws a RangeError that names the first entry that is not a valid network. */
   constructor(entries: readonly string[]) {
     this.any = entries.length > 0
     for (const entry of entries) {
       const [address, bits] = entry.split('/') as [string, string | undefined]
       const family = isIP(address)
-      const most = family === 4 ? 32 : 128
-      const prefix = bits === undefined ? most : Number(bits)
-      if (family === 0 || !Number.isInteger(prefix) || prefix < 0 || prefix > most || bits === '')
+      const maxPrefix = family === 4 ? 32 : 128
+      const prefix = bits === undefined ? maxPrefix : Number(bits)
+      if (family === 0 || !Number.isInteger(prefix) || prefix < 0 || prefix > maxPrefix || bits === '')
         throw new RangeError(`${JSON.stringify(entry)} is no network: write 10.0.0.0/8 or 2001:db8::/32`)
       this.list.addSubnet(address, prefix, family === 4 ? 'ipv4' : 'ipv6')
     }
@@ -75,11 +78,11 @@ export class TrustedNetworks {
   }
 
   /**
-   * The client's address from the value of X-Forwarded-For (several headers joined by commas): the rightmost
-   * hop that is not itself trusted; the leftmost when all are. Null: the header is not usable, and nobody
-   * knows who asks.
+   * Returns the client's address from an X-Forwarded-For value (multiple headers joined by commas). This is
+   * the rightmost untrusted hop, or the leftmost hop if all are trusted. Returns null if the header is
+   * malformed, in which case the client is unknown.
    */
-  client(forwardedFor: string): Asker | null {
+  client(forwardedFor: string): ClientAddress | null {
     const hops = forwardedFor.split(',')
     for (let i = hops.length - 1; i >= 0; i--) {
       const hop = bareAddress(hops[i]!.trim())
@@ -90,13 +93,16 @@ export class TrustedNetworks {
   }
 }
 
-/** Some proxies write a port: `1.2.3.4:567`, `[::1]:567`. Anything else is what it is. */
+/**
+ * Strips the port that some proxies append, as in `1.2.3.4:567` or `[::1]:567`. Other text is returned
+ * unchanged, except that IPv4 in brackets gives ''.
+ */
 function bareAddress(hop: string): string {
   const [, v6, v4] = /^(?:\[([0-9a-f:.]+)\](?::\d+)?|([\d.]+):\d+)$/i.exec(hop) ?? []
   if (v6 !== undefined) return v6.includes(':') ? v6 : ''
   return v4 ?? hop
 }
 
-/** PUBLIC, PRIVATE or BOGON. */
-export const classOf = ({ v6, words }: Asker): number =>
+/** Returns the address class: PUBLIC, PRIVATE or BOGON. */
+export const classOf = ({ v6, words }: ClientAddress): number =>
   v6 ? addressClass6(words[0]!, words[1]!, words[2]!, words[3]!) : addressClass4(words[0]!)

@@ -1,5 +1,5 @@
-// The typed Tracker service on the port of the HTTP front end, over a real table: JSON, gRPC and gRPC-Web by
-// the clients that people use; each outcome's code; and what is refused, with the field that is at fault.
+// Tests the Tracker RPC service on the HTTP port against a real swarm table. Covers JSON, gRPC and gRPC-Web
+// with standard clients, the status code of each outcome, and validation errors.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -17,8 +17,8 @@ import { announce as byQuery, scrape as byScrape, hash, raw, setUp, statuses, un
 const { port, front, replica } = await setUp(null, { trustedProxies: ['127.0.0.2'], maxWaiting: 4 })
 const baseUrl = `http://127.0.0.1:${port}`
 
-/** Of an announce, a scrape or an error. */
-type Told = {
+/** The fields of an announce response, a scrape response or an error. */
+type ResponseBody = {
   peers: { address: string; port: number }[]
   swarms: { infoHash: string; seeders: number; leechers: number; completed: number }[]
   seeders: number
@@ -36,12 +36,12 @@ async function json(method: string, body: unknown, headers: Record<string, strin
     headers: { 'content-type': 'application/json', ...headers },
     body: typeof body === 'string' ? body : JSON.stringify(body),
   })
-  return { status: response.status, answer: (await response.json()) as Told }
+  return { status: response.status, answer: (await response.json()) as ResponseBody }
 }
 
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 const base64 = (bytes: Uint8Array) => Buffer.from(bytes).toString('base64')
-const asked = (n: number, more: object = {}) => ({
+const announceBody = (n: number, more: object = {}) => ({
   infoHash: hex(hash(1)),
   peerId: base64(hash(64 + n)),
   port: 7000 + n,
@@ -63,20 +63,20 @@ const TRANSPORTS: { readonly [name: string]: Transport } = {
   'Connect over HTTP/2': createConnectTransport({ baseUrl, httpVersion: '2' }),
 }
 
-test('JSON: two peers are told of each other, in hex digits or base64, and a leave ends it', async () => {
-  assert.equal((await json('Announce', asked(1))).status, 200)
+test('JSON: peers find each other with hex or base64 IDs, and a stopped peer is removed', async () => {
+  assert.equal((await json('Announce', announceBody(1))).status, 200)
   const { answer } = await json(
     'Announce',
-    asked(2, { infoHash: base64(hash(1)), peerId: hex(hash(66)), leftBytes: 0 }),
+    announceBody(2, { infoHash: base64(hash(1)), peerId: hex(hash(66)), leftBytes: 0 }),
   )
   assert.deepEqual(answer.peers, [{ address: '127.0.0.1', port: 7001 }])
   assert.equal(answer.seeders, 1)
   assert.equal(answer.leechers, 1)
   assert.equal(answer.externalAddress, '127.0.0.1')
   assert.ok(answer.intervalSeconds > 0)
-  const done = await json('Announce', asked(1, { event: 'EVENT_COMPLETED', leftBytes: '0' }))
+  const done = await json('Announce', announceBody(1, { event: 'EVENT_COMPLETED', leftBytes: '0' }))
   assert.deepEqual([done.answer.seeders, done.answer.leechers, done.answer.completed], [2, 0, 1])
-  const left = await json('Announce', asked(2, { peerId: hex(hash(66)), event: 'stopped' }))
+  const left = await json('Announce', announceBody(2, { peerId: hex(hash(66)), event: 'stopped' }))
   assert.equal(left.status, 200)
   const counts = await json('Scrape', { infoHashes: [hex(hash(1)), base64(hash(99))] })
   assert.deepEqual(counts.answer.swarms, [
@@ -85,9 +85,9 @@ test('JSON: two peers are told of each other, in hex digits or base64, and a lea
   ])
 })
 
-test('who announces by query and who announces by call meet in one swarm', async () => {
+test('HTTP announces and RPC announces share one swarm', async () => {
   await byQuery({ port }, 1, { infoHash: hash(2) })
-  const { answer } = await json('Announce', asked(2, { infoHash: hex(hash(2)) }))
+  const { answer } = await json('Announce', announceBody(2, { infoHash: hex(hash(2)) }))
   assert.deepEqual(answer.peers, [{ address: '127.0.0.1', port: 7001 }])
   const reply = await byQuery({ port }, 1, { infoHash: hash(2) })
   assert.deepEqual(
@@ -99,7 +99,7 @@ test('who announces by query and who announces by call meet in one swarm', async
 })
 
 for (const [name, transport] of Object.entries(TRANSPORTS))
-  test(`${name}: a join, a completion, a scrape, a fault with its field`, async () => {
+  test(`${name}: handles started, completed and scrape, and names the fields in a validation error`, async () => {
     const client = createClient(Tracker, transport)
     const infoHash = hash(100 + Object.keys(TRANSPORTS).indexOf(name))
     const said = { infoHash, peerId: hash(7), port: 7007 }
@@ -126,55 +126,60 @@ for (const [name, transport] of Object.entries(TRANSPORTS))
     assert.deepEqual(fields, ['peer_id', 'port'])
   })
 
-const WRONG: readonly (readonly [string, string, unknown, RegExp])[] = [
-  ['a hash of 19 bytes', 'Announce', asked(1, { infoHash: base64(hash(1).subarray(1)) }), /info_hash/],
-  ['39 hex digits', 'Announce', asked(1, { infoHash: hex(hash(1)).slice(1) }), /info_?hash|infoHash/i],
-  ['40 characters that are no hex digits', 'Announce', asked(1, { infoHash: 'g'.repeat(40) }), /info_hash/],
-  ['no peer_id', 'Announce', asked(1, { peerId: undefined }), /peer_id/],
-  ['a port over 65535', 'Announce', asked(1, { port: 65_536 }), /port/],
-  ['a negative port', 'Announce', asked(1, { port: -1 }), /port/],
-  ['an event nobody knows', 'Announce', asked(1, { event: 'paused' }), /event/i],
-  ['a field nobody knows', 'Announce', asked(1, { ip: '192.0.2.1' }), /ip/],
+const INVALID_REQUESTS: readonly (readonly [string, string, unknown, RegExp])[] = [
+  ['a hash of 19 bytes', 'Announce', announceBody(1, { infoHash: base64(hash(1).subarray(1)) }), /info_hash/],
+  ['39 hex digits', 'Announce', announceBody(1, { infoHash: hex(hash(1)).slice(1) }), /info_?hash|infoHash/i],
+  [
+    '40 characters that are no hex digits',
+    'Announce',
+    announceBody(1, { infoHash: 'g'.repeat(40) }),
+    /info_hash/,
+  ],
+  ['no peer_id', 'Announce', announceBody(1, { peerId: undefined }), /peer_id/],
+  ['a port over 65535', 'Announce', announceBody(1, { port: 65_536 }), /port/],
+  ['a negative port', 'Announce', announceBody(1, { port: -1 }), /port/],
+  ['an event nobody knows', 'Announce', announceBody(1, { event: 'paused' }), /event/i],
+  ['a field nobody knows', 'Announce', announceBody(1, { ip: '192.0.2.1' }), /ip/],
   ['no hash', 'Scrape', {}, /info_hashes/],
   ['257 hashes', 'Scrape', { infoHashes: Array(257).fill(base64(hash(1))) }, /info_hashes/],
   ['one broken hash of two', 'Scrape', { infoHashes: [base64(hash(1)), 'AAAA'] }, /info_hashes\[1\]/],
   ['no JSON', 'Announce', '{"infoHash":', /JSON|decode|parse/i],
   ['a list', 'Announce', '[]', /./],
 ]
-for (const [name, method, body, shows] of WRONG)
-  test(`refused, and nothing is stored: ${name}`, async () => {
+for (const [name, method, body, pattern] of INVALID_REQUESTS)
+  test(`rejects with invalid_argument and stores nothing: ${name}`, async () => {
     const before = front.counters().answered
     const { status, answer } = await json(method, body)
     assert.equal(status, 400)
     assert.equal(answer.code, 'invalid_argument')
-    assert.match(answer.message, shows)
+    assert.match(answer.message, pattern)
     assert.equal(front.counters().answered, before)
   })
 
-test('256 hashes in one scrape', async () => {
+test('accepts 256 info_hashes in one scrape', async () => {
   const { answer } = await json('Scrape', { infoHashes: Array(256).fill(hex(hash(1))) })
   assert.equal(answer.swarms.length, 256)
 })
 
-test('a request over the size is refused with its limit, by both versions of HTTP', async () => {
-  const { status, answer } = await json('Announce', asked(1, { peerId: 'A'.repeat(20_000) }))
+test('rejects an oversized request with resource_exhausted over HTTP/1.1 and HTTP/2', async () => {
+  const { status, answer } = await json('Announce', announceBody(1, { peerId: 'A'.repeat(20_000) }))
   assert.deepEqual([status, answer.code], [429, 'resource_exhausted'])
   const client = createClient(Tracker, TRANSPORTS['gRPC over HTTP/2']!)
   const infoHashes = Array(2000).fill(hash(1)) as Uint8Array<ArrayBuffer>[]
   await assert.rejects(client.scrape({ infoHashes }), { code: Code.ResourceExhausted })
 })
 
-test('refused and unknown outcomes are told apart', async () => {
+test('returns unavailable for a rejected proposal and deadline_exceeded for an unknown outcome', async () => {
   replica.outcome = REFUSED
-  const refused = await json('Announce', asked(3))
+  const refused = await json('Announce', announceBody(3))
   assert.deepEqual([refused.status, refused.answer.code], [503, 'unavailable'])
   replica.outcome = UNKNOWN
-  const unknown = await json('Announce', asked(3))
+  const unknown = await json('Announce', announceBody(3))
   assert.deepEqual([unknown.status, unknown.answer.code], [504, 'deadline_exceeded'])
   replica.outcome = 1
 })
 
-test('a deadline of the client ends its call, and the change may still take effect', async () => {
+test('a client deadline ends the call, but the change may still be applied', async () => {
   replica.outcome = null
   const client = createClient(Tracker, TRANSPORTS['gRPC over HTTP/2']!)
   const said = { infoHash: hash(5), peerId: hash(7), port: 7007 }
@@ -186,7 +191,7 @@ test('a deadline of the client ends its call, and the change may still take effe
   assert.equal(swarms[0]!.leechers, 1)
 })
 
-test('without a leader calls wait for one', async () => {
+test('calls wait while there is no leader', async () => {
   replica.control.setLeaseUntil(0)
   const answer = json('Scrape', { infoHashes: [hex(hash(1))] })
   await until(() => front.counters().waitingNow === 1)
@@ -194,10 +199,10 @@ test('without a leader calls wait for one', async () => {
   assert.equal((await answer).status, 200)
 })
 
-test('X-Forwarded-For names the caller only behind a trusted proxy', async () => {
-  const body = JSON.stringify(asked(4, { infoHash: hex(hash(6)) }))
-  const ask = (localAddress: string, headers: Record<string, string>) =>
-    new Promise<Told>((resolve, reject) => {
+test('uses X-Forwarded-For only from a trusted proxy', async () => {
+  const body = JSON.stringify(announceBody(4, { infoHash: hex(hash(6)) }))
+  const send = (localAddress: string, headers: Record<string, string>) =>
+    new Promise<ResponseBody>((resolve, reject) => {
       const options = { port, host: '127.0.0.1', localAddress, method: 'POST', agent: false as const }
       const path = '/skep.tracker.v1.Tracker/Announce'
       const type = { 'content-type': 'application/json' }
@@ -206,18 +211,18 @@ test('X-Forwarded-For names the caller only behind a trusted proxy', async () =>
         response.on('data', (chunk) => (got += chunk)).on('end', () => resolve(JSON.parse(got)))
       })
       request.on('error', reject)
-      // Written in two pieces, so that it goes out in chunks.
+      // Two writes make Node use chunked encoding.
       request.write(body.slice(0, 10))
       request.end(body.slice(10))
     })
   const header = { 'x-forwarded-for': '8.8.8.8' }
-  assert.equal((await ask('127.0.0.2', header)).externalAddress, '8.8.8.8')
-  assert.equal((await ask('127.0.0.3', header)).externalAddress, '127.0.0.3')
-  assert.equal((await ask('127.0.0.2', {})).code, 'failed_precondition')
+  assert.equal((await send('127.0.0.2', header)).externalAddress, '8.8.8.8')
+  assert.equal((await send('127.0.0.3', header)).externalAddress, '127.0.0.3')
+  assert.equal((await send('127.0.0.2', {})).code, 'failed_precondition')
 })
 
-test('an address that may be no peer is forbidden, by HTTP/2 behind a proxy', async () => {
-  const body = JSON.stringify(asked(4))
+test('returns 403 for a multicast client address forwarded over HTTP/2', async () => {
+  const body = JSON.stringify(announceBody(4))
   const createConnection = () => connect({ port, host: '127.0.0.1', localAddress: '127.0.0.2' })
   const session = connectHttp2(baseUrl, { createConnection })
   const path = '/skep.tracker.v1.Tracker/Announce'
@@ -231,8 +236,8 @@ test('an address that may be no peer is forbidden, by HTTP/2 behind a proxy', as
   session.close()
 })
 
-test('calls and queries share a connection, and requests behind a call are answered after it', async () => {
-  const body = JSON.stringify(asked(5))
+test('responds in order to RPCs and GET requests pipelined on one connection', async () => {
+  const body = JSON.stringify(announceBody(5))
   const head = 'Host: t\r\nContent-Type: application/json\r\n'
   const call = `POST /skep.tracker.v1.Tracker/Announce HTTP/1.1\r\n${head}Content-Length: ${body.length}\r\n\r\n${body}`
   const page = 'GET /livez HTTP/1.1\r\nHost: t\r\n\r\n'
@@ -240,7 +245,7 @@ test('calls and queries share a connection, and requests behind a call are answe
   assert.deepEqual(statuses(got), [200, 200, 200, 200])
 })
 
-const BROKEN: readonly (readonly [string, string, number])[] = [
+const MALFORMED_REQUESTS: readonly (readonly [string, string, number])[] = [
   ['a length and chunks', 'Content-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n{}', 400],
   ['two lengths', 'Content-Length: 2\r\nContent-Length: 3\r\n\r\n{}', 400],
   ['a chunk without a length', 'Transfer-Encoding: chunked\r\n\r\nzz\r\n{}\r\n0\r\n\r\n', 400],
@@ -254,19 +259,19 @@ const BROKEN: readonly (readonly [string, string, number])[] = [
   ],
   ['another type', 'Connection: close\r\nContent-Type: text/plain\r\nContent-Length: 2\r\n\r\n{}', 415],
 ]
-for (const [name, rest, status] of BROKEN)
-  test(`a call over HTTP/1.1 is refused, and the connection ends: ${name}`, async () => {
+for (const [name, rest, status] of MALFORMED_REQUESTS)
+  test(`rejects an HTTP/1.1 call and closes the connection: ${name}`, async () => {
     const got = await raw(port, `POST /skep.tracker.v1.Tracker/Announce HTTP/1.1\r\nHost: t\r\n${rest}`)
     assert.deepEqual(statuses(got), [status])
   })
 
-test('a method that is not there, and GET', async () => {
+test('returns unimplemented for an unknown method and 405 for GET', async () => {
   assert.equal((await json('Nothing', {})).answer.code, 'unimplemented')
   const { status } = await fetch(`${baseUrl}/skep.tracker.v1.Tracker/Announce`)
   assert.equal(status, 405)
 })
 
-test('a body that is no message is the fault of who sent it, not of the tracker', async () => {
+test('returns invalid_argument, not an internal error, for malformed protobuf', async () => {
   for (const body of ['0aff', 'ffffff', '0a']) {
     const response = await fetch(`${baseUrl}/skep.tracker.v1.Tracker/Scrape`, {
       method: 'POST',
@@ -274,6 +279,6 @@ test('a body that is no message is the fault of who sent it, not of the tracker'
       body: Buffer.from(body, 'hex'),
     })
     assert.equal(response.status, 400, body)
-    assert.equal(((await response.json()) as Told).code, 'invalid_argument')
+    assert.equal(((await response.json()) as ResponseBody).code, 'invalid_argument')
   }
 })

@@ -1,6 +1,6 @@
-// The typed Tracker service as this front end answers it: announces, scrapes and publications by the rules of
-// the tracker; lists of swarms are made by another thread. Refuses: protocols (service.ts), sockets
-// (connection.ts, session.ts), callers whose token does not allow it.
+// Implements the Tracker gRPC/Connect service for the HTTP front end. Announces, scrapes and publications
+// follow the same rules as on the other transports. Swarm listings are authorized here and delegated to
+// another thread. Protocol handling is in service.ts, and sockets are in connection.ts and session.ts.
 
 import { ConnectError, createContextKey, createContextValues, type HandlerContext } from '@connectrpc/connect'
 import {
@@ -11,25 +11,25 @@ import {
 import { KEY_HEADER, NONCE_HEADER, SIGNATURE_HEADER, TIME_HEADER } from '@skep/wire/signing.ts'
 import type { SignedCall } from '../credentials/shown.ts'
 import { monotonicMs } from '../threads/state.ts'
-import { type Asker, addressText } from './address.ts'
+import { addressText, type ClientAddress } from './address.ts'
 import type { HttpCounts } from './counters.ts'
-import { type AnnounceSaid, type Credential, MessageForm } from './message.ts'
+import { type Credential, MessageCodec, type RpcAnnounce } from './message.ts'
 import type { NamedPeers } from './named.ts'
 import type { Publisher } from './publisher.ts'
-import { mayRead, mustRead, type Right } from './rights.ts'
+import { mayRead, type RpcPermission, throwReadDenied } from './rights.ts'
 import {
-  CALLS,
-  type CallAnswer,
   type CallRequest,
-  CLUSTER_CALLS,
+  type CallResponse,
+  CLUSTER_RPC_PREFIX,
   isStream,
   Service,
-  type StreamAnswer,
+  type StreamCallResponse,
+  TRACKER_RPC_PREFIX,
 } from './service.ts'
 import { ANNOUNCE, type HttpTracker, SCRAPE } from './tracker.ts'
 
-const ASKER = createContextKey<Asker | null>(null)
-const RIGHT = createContextKey<Right>('anybody')
+const CLIENT_ADDRESS = createContextKey<ClientAddress | null>(null)
+const PERMISSION = createContextKey<RpcPermission>('anybody')
 const SIGNED = createContextKey<SignedCall | null>(null)
 const EVENTS = {
   [Event.EVENT_UNSPECIFIED]: 'none',
@@ -37,37 +37,41 @@ const EVENTS = {
   [Event.EVENT_STOPPED]: 'stopped',
   [Event.EVENT_COMPLETED]: 'completed',
 } as const
-/** Answered by the thread that lists swarms. */
-const LISTS: readonly string[] = [Tracker.method.listSwarms.name, Tracker.method.watchSwarms.name].map(
-  (name) => CALLS + name,
+/** Paths of the RPCs that the swarm listing thread serves. */
+const LIST_PATHS: readonly string[] = [Tracker.method.listSwarms.name, Tracker.method.watchSwarms.name].map(
+  (name) => TRACKER_RPC_PREFIX + name,
 )
 
 export type CallsOptions = {
   readonly tracker: HttpTracker
   readonly publisher: Publisher
   readonly counts: HttpCounts
-  /** Where the names of those who were answered are noted. Absent: nowhere. */
+  /** Records the peer names from successful announces. If absent, names are not recorded. */
   readonly named?: NamedPeers
-  /** Answers calls of `LISTS`, whose token was looked at. Never rejects. */
-  readonly list: (request: CallRequest) => Promise<CallAnswer>
-  /** Answers calls of the control API, and looks at their token itself. Never rejects. */
-  readonly cluster: (request: CallRequest) => Promise<CallAnswer>
-  /** By the `authorization` header of a call, '' where there is none, and the address it comes from. */
-  readonly rightOf: (authorization: string, address: string) => Right
-  /** A request came to the tracker. */
+  /** Serves the RPCs in `LIST_PATHS`, which are already authorized. Never rejects. */
+  readonly list: (request: CallRequest) => Promise<CallResponse>
+  /** Serves control API calls and authorizes them itself. Never rejects. */
+  readonly cluster: (request: CallRequest) => Promise<CallResponse>
+  /**
+   * Returns the permission of a call, given its `authorization` header ('' if absent) and its source address.
+   */
+  readonly rightOf: (authorization: string, address: string) => RpcPermission
+  /** Called after a request has been passed to the tracker. */
   readonly worked: () => void
 }
 
 export class Calls {
-  /** Calls between request and answer. */
+  /** Number of calls in progress. */
   now = 0
   private readonly o: CallsOptions
   private readonly service: Service
 
   constructor(options: CallsOptions) {
     this.o = options
-    const announce = async (said: AnnounceSaid, ticket: string, context: HandlerContext) =>
-      (await this.ask(ANNOUNCE, new MessageForm(said, [], shownBy(ticket, context)), context)).announce()
+    const announce = async (said: RpcAnnounce, ticket: string, context: HandlerContext) =>
+      (
+        await this.dispatch(ANNOUNCE, new MessageCodec(said, [], credentialOf(ticket, context)), context)
+      ).announce()
     this.service = new Service((router) => {
       router.rpc(Tracker.method.announce, async (request, context) => {
         const answer = await announce(announceOf(request), request.ticket, context)
@@ -76,26 +80,30 @@ export class Calls {
         return answer
       })
       router.rpc(Tracker.method.scrape, async ({ infoHashes, ticket }, context) => {
-        const shown = shownBy(ticket, context)
-        const form = new MessageForm(null, infoHashes as Uint8Array<ArrayBuffer>[], shown)
-        return (await this.ask(SCRAPE, form, context)).scrape()
+        const credential = credentialOf(ticket, context)
+        const form = new MessageCodec(null, infoHashes as Uint8Array<ArrayBuffer>[], credential)
+        return (await this.dispatch(SCRAPE, form, context)).scrape()
       })
       router.rpc(Tracker.method.publish, (request, context) => {
         const { values } = context
-        return options.publisher.answer(request, values.get(ASKER), values.get(RIGHT), (said) =>
+        return options.publisher.answer(request, values.get(CLIENT_ADDRESS), values.get(PERMISSION), (said) =>
           announce(said, request.ticket, context),
         )
       })
-      // Who may is answered by another thread.
-      router.rpc(Tracker.method.listSwarms, (_, { values }) => mustRead(values.get(RIGHT)))
+      // Only unauthorized calls reach these handlers. Another thread serves the authorized ones.
+      router.rpc(Tracker.method.listSwarms, (_, { values }) => throwReadDenied(values.get(PERMISSION)))
       // biome-ignore lint/correctness/useYield: it only throws
       router.rpc(Tracker.method.watchSwarms, async function* (_, { values }) {
-        mustRead(values.get(RIGHT))
+        throwReadDenied(values.get(PERMISSION))
       })
     })
   }
 
-  private ask(kind: number, form: MessageForm, { signal, values }: HandlerContext): Promise<MessageForm> {
+  private dispatch(
+    kind: number,
+    form: MessageCodec,
+    { signal, values }: HandlerContext,
+  ): Promise<MessageCodec> {
     const { tracker, worked } = this.o
     return new Promise((resolve, reject) => {
       form.begin(() => resolve(form))
@@ -103,22 +111,22 @@ export class Calls {
         form.gone = true
         reject(ConnectError.from(signal.reason))
       })
-      if (tracker.request(kind, '', 0, 0, values.get(ASKER), form, monotonicMs())) resolve(form)
+      if (tracker.request(kind, '', 0, 0, values.get(CLIENT_ADDRESS), form, monotonicMs())) resolve(form)
       worked()
     })
   }
 
-  async answer(request: CallRequest): Promise<CallAnswer> {
+  async answer(request: CallRequest): Promise<CallResponse> {
     this.now++
     try {
-      if (request.path.startsWith(CLUSTER_CALLS)) return await this.o.cluster(request)
+      if (request.path.startsWith(CLUSTER_RPC_PREFIX)) return await this.o.cluster(request)
       const right = this.rightOf(request)
-      if (LISTS.includes(request.path) && mayRead(right)) {
+      if (LIST_PATHS.includes(request.path) && mayRead(right)) {
         this.o.counts.lists++
         const answer = await this.o.list(request)
         return isStream(answer) ? { ...answer, body: this.whileMayRead(request, answer.body) } : answer
       }
-      const context = createContextValues().set(ASKER, request.asker).set(RIGHT, right)
+      const context = createContextValues().set(CLIENT_ADDRESS, request.asker).set(PERMISSION, right)
       context.set(SIGNED, signedCall(request))
       return await this.service.answer(request, context)
     } finally {
@@ -126,39 +134,45 @@ export class Calls {
     }
   }
 
-  /** Network keys are replaced: a stream ends with the token that began it. */
-  private async *whileMayRead(request: CallRequest, body: StreamAnswer['body']): StreamAnswer['body'] {
-    for await (const piece of body) {
+  /** Ends a stream once its token is no longer valid, which happens when network keys are rotated. */
+  private async *whileMayRead(
+    request: CallRequest,
+    body: StreamCallResponse['body'],
+  ): StreamCallResponse['body'] {
+    for await (const chunk of body) {
       if (!mayRead(this.rightOf(request))) return
-      yield piece
+      yield chunk
     }
   }
 
-  private rightOf({ fields, asker }: CallRequest): Right {
-    const shown = fields.find(([name]) => name === 'authorization')?.[1] ?? ''
-    if (shown === '') return 'anybody'
-    const right = this.o.rightOf(shown, asker === null ? '' : addressText(asker))
+  private rightOf({ fields, asker }: CallRequest): RpcPermission {
+    const credential = fields.find(([name]) => name === 'authorization')?.[1] ?? ''
+    if (credential === '') return 'anybody'
+    const right = this.o.rightOf(credential, asker === null ? '' : addressText(asker))
     if (right === 'wrong' || right === 'wrong again') this.o.counts.wrongTokens++
     return right
   }
 
-  /** The first look at a rule takes a twentieth of a second: before the first client comes. */
+  /**
+   * Runs the validation rules once before the first client arrives, because their first use takes about 50
+   * ms.
+   */
   async warmUp(): Promise<void> {
     const body = JSON.stringify({ infoHash: '', peerId: '', port: 70_000 })
     for (const name of ['Announce', 'Scrape', 'Publish'])
       await this.answer({
-        ...{ httpVersion: '1.1', method: 'POST', path: CALLS + name },
+        ...{ httpVersion: '1.1', method: 'POST', path: TRACKER_RPC_PREFIX + name },
         ...{ fields: [['content-type', 'application/json']], body: Buffer.from(body), asker: null },
         signal: new AbortController().signal,
       })
   }
 }
 
-const shownBy = (ticket: string, { values }: HandlerContext): Credential => ({
+const credentialOf = (ticket: string, { values }: HandlerContext): Credential => ({
   ...{ ticket, signed: values.get(SIGNED) },
 })
 
-/** Null: it has no signature. */
+/** Returns the signature fields of a call, or null if it is not signed. */
 function signedCall({ fields, path, body }: CallRequest): SignedCall | null {
   const field = (name: string): string => fields.find((each) => each[0] === name)?.[1] ?? ''
   const mac = field(SIGNATURE_HEADER)
@@ -166,7 +180,7 @@ function signedCall({ fields, path, body }: CallRequest): SignedCall | null {
   return { number: field(KEY_HEADER), at: field(TIME_HEADER), nonce: field(NONCE_HEADER), mac, path, body }
 }
 
-function announceOf(request: AnnounceRequest): AnnounceSaid {
+function announceOf(request: AnnounceRequest): RpcAnnounce {
   const { infoHash, peerId, port, key, numwant, leftBytes, downloadedBytes, uploadedBytes, event } = request
   const said = {
     ...{ port, key, numwant: numwant ?? null, left: leftBytes ?? null },

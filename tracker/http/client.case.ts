@@ -1,5 +1,4 @@
-// A front end over a local replica, and clients for it, as the tests of this folder use them.
-// Refuses: to wait by time.
+// Test helpers for this folder: an HTTP front end on a local replica, and clients for it.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -17,9 +16,9 @@ import {
 } from '@skep/wire/http-tracker.ts'
 import { APPLIED } from '../threads/outcome.ts'
 import { LocalReplica, type LocalReplicaOptions } from './local.case.ts'
-import type { Right } from './rights.ts'
+import type { RpcPermission } from './rights.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from './server.ts'
-import { faultAnswer } from './service.ts'
+import { errorCallResponse } from './service.ts'
 
 export type Setup = { readonly replica: LocalReplica; readonly front: HttpFrontEnd; readonly port: number }
 
@@ -48,10 +47,10 @@ export async function setUp(
     ready: () => ({ ok: true, reason: '' }),
     live: () => ({ ok: true, reason: '' }),
     publish: replica.publish,
-    list: async () => faultAnswer(501, 'unimplemented', 'nobody lists here'),
+    list: async () => errorCallResponse(501, 'unimplemented', 'nobody lists here'),
     app: () => null,
-    cluster: async () => faultAnswer(501, 'unimplemented', 'there is no control API'),
-    rightOf: (authorization) => RIGHTS[authorization] ?? 'wrong',
+    cluster: async () => errorCallResponse(501, 'unimplemented', 'there is no control API'),
+    rightOf: (authorization) => PERMISSIONS[authorization] ?? 'wrong',
     ...http,
   })
   const end = async () => {
@@ -65,13 +64,13 @@ export async function setUp(
   return { replica, front, port: front.port }
 }
 
-/** By their `authorization` header. */
-const RIGHTS: { readonly [authorization: string]: Right } = {
+/** Permissions by `authorization` header. */
+const PERMISSIONS: { readonly [authorization: string]: RpcPermission } = {
   'Bearer reads': 'read',
   'Bearer writes': 'write',
 }
 
-export type Answer = {
+export type HttpTestResponse = {
   readonly status: number
   readonly headers: NodeJS.Dict<string | string[]>
   readonly body: Buffer
@@ -81,7 +80,7 @@ export function get(
   port: number,
   path: string,
   options: { host?: string; method?: string; headers?: Record<string, string>; body?: string } = {},
-): Promise<Answer> {
+): Promise<HttpTestResponse> {
   return new Promise((resolve, reject) => {
     const { host = '127.0.0.1', method = 'GET', headers = {}, body } = options
     const request = httpRequest({ host, port, path, method, headers, agent: false }, (response) => {
@@ -97,8 +96,8 @@ export function get(
 }
 
 export const hash = (n: number) => new Uint8Array(20).fill(n)
-export type Wish = Partial<Parameters<typeof announceQuery>[0]>
-export const query = (n: number, wish: Wish = {}) =>
+export type AnnounceOverrides = Partial<Parameters<typeof announceQuery>[0]>
+export const query = (n: number, overrides: AnnounceOverrides = {}) =>
   announceQuery({
     infoHash: hash(1),
     peerId: hash(64 + n),
@@ -106,16 +105,16 @@ export const query = (n: number, wish: Wish = {}) =>
     uploaded: 0,
     downloaded: 0,
     left: 5,
-    ...wish,
+    ...overrides,
   })
 
 export async function announce(
   { port }: { port: number },
   n: number,
-  wish: Wish = {},
+  overrides: AnnounceOverrides = {},
   options: Parameters<typeof get>[2] = {},
 ): Promise<AnnounceReply> {
-  const { status, body } = await get(port, `/announce?${query(n, wish)}`, options)
+  const { status, body } = await get(port, `/announce?${query(n, overrides)}`, options)
   assert.equal(status, 200)
   const reply = strictAnnounceReply(body)
   assert(reply.kind === 'announce', JSON.stringify(reply))
@@ -128,9 +127,9 @@ export async function failure(
   options: Parameters<typeof get>[2] = {},
   status = 200,
 ): Promise<FailureReply> {
-  const answer = await get(port, path, options)
-  assert.equal(answer.status, status)
-  const reply = strictAnnounceReply(answer.body)
+  const result = await get(port, path, options)
+  assert.equal(result.status, status)
+  const reply = strictAnnounceReply(result.body)
   assert(reply.kind === 'failure', JSON.stringify(reply))
   return reply
 }
@@ -141,14 +140,17 @@ export async function scrape(port: number, ...hashes: Uint8Array[]): Promise<Scr
   return reply
 }
 
-/** Waits until `seen` is true, looking again at each turn of the event loop. */
-export async function until(seen: () => boolean): Promise<void> {
-  while (!seen()) await new Promise((resolve) => setImmediate(resolve))
+/** Waits until `condition` returns true, checking once per event loop iteration. */
+export async function until(condition: () => boolean): Promise<void> {
+  while (!condition()) await new Promise((resolve) => setImmediate(resolve))
 }
 
 export const ports = (reply: AnnounceReply) => reply.peers.map((peer) => peer.port).sort()
 
-/** Sends `text` and collects what comes until the other side closes or `count` responses are there. */
+/**
+ * Sends `text` on a raw socket and returns what is received until the server closes or `count` responses have
+ * arrived.
+ */
 export async function raw(
   port: number,
   text: string | readonly string[],

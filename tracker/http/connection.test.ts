@@ -1,4 +1,5 @@
-// Connections as clients treat them: requests together and in pieces, old HTTP, no HTTP, too many, too much.
+// Tests connection handling: pipelined and fragmented requests, HTTP/1.0, malformed input, connection limits
+// and backpressure.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -10,18 +11,18 @@ import { failure, get, hash, line, query, raw, setUp, statuses, until } from './
 
 const shared = await setUp(null)
 
-test('requests sent together are answered in order, joins, scrapes and pages alike', async () => {
-  const wish = { infoHash: hash(16) }
+test('responds in order to pipelined announces, scrapes and page requests', async () => {
+  const overrides = { infoHash: hash(16) }
   const scraped = `/scrape?${scrapeQuery([hash(16)])}`
   const text = await raw(
     shared.port,
-    line(`/announce?${query(1, wish)}`) +
+    line(`/announce?${query(1, overrides)}`) +
       line(scraped) +
-      line(`/announce?${query(2, wish)}`) +
+      line(`/announce?${query(2, overrides)}`) +
       line(scraped) +
       line('/livez') +
       line(scraped) +
-      line(`/announce?${query(3, wish)}`, 'Connection: close\r\n'),
+      line(`/announce?${query(3, overrides)}`, 'Connection: close\r\n'),
   )
   assert.deepEqual(statuses(text), [200, 200, 200, 200, 200, 200, 200])
   assert.deepEqual(
@@ -30,14 +31,14 @@ test('requests sent together are answered in order, joins, scrapes and pages ali
   )
 })
 
-test('a request in pieces is answered like a whole one', async () => {
+test('handles a request that arrives in several fragments', async () => {
   const whole = line(`/announce?${query(1, { infoHash: hash(17) })}`, 'Connection: close\r\n')
   const text = await raw(shared.port, [whole.slice(0, 9), whole.slice(9, 70), whole.slice(70)])
   assert.deepEqual(statuses(text), [200])
   assert.match(text, /incompletei1e/)
 })
 
-test('HTTP/1.0 and Connection: close end the connection after the answer', async () => {
+test('closes the connection after the response for HTTP/1.0 and Connection: close', async () => {
   const path = `/scrape?${scrapeQuery([hash(1)])}`
   assert.match(await raw(shared.port, `GET ${path} HTTP/1.0\r\n\r\n`), /200 OK[\s\S]*files/)
   assert.match(
@@ -50,7 +51,7 @@ test('HTTP/1.0 and Connection: close end the connection after the answer', async
   )
 })
 
-test('what is too long, no HTTP or not for this path is refused with the right status', async () => {
+test('returns the right status for oversized and malformed requests, wrong methods and unknown paths', async () => {
   const long = await raw(shared.port, line(`/announce?${'a'.repeat(9000)}`, 'Connection: close\r\n'))
   assert.deepEqual(statuses(long), [414])
   assert.deepEqual(statuses(await raw(shared.port, line('/', `A: ${'a'.repeat(20_000)}\r\n`))), [431])
@@ -67,7 +68,7 @@ test('what is too long, no HTTP or not for this path is refused with the right s
   assert.match(unknown.body.toString(), /\/announce/)
 })
 
-test('pages and probes', async (t) => {
+test('serves the index page, /stats, /robots.txt and probes, and returns 500 if metrics fail', async (t) => {
   let ready = false
   const setup = await setUp(t, {
     ready: () => ({ ok: ready, reason: 'not caught up' }),
@@ -92,7 +93,7 @@ test('pages and probes', async (t) => {
   assert.equal((await get(setup.port, '/metrics')).status, 500)
 })
 
-test('while the most connections are open a connect is refused, never taken and then reset', async (t) => {
+test('at the connection limit, refuses new connections instead of accepting and resetting them', async (t) => {
   const { port, front } = await setUp(t, { maxConnections: 2 })
   const open = [connect(port, '127.0.0.1'), connect(port, '127.0.0.1')]
   await until(() => front.counters().connectionsRefused === 1)
@@ -102,25 +103,25 @@ test('while the most connections are open a connect is refused, never taken and 
   let status = 0
   while (status === 0)
     status = await get(port, '/livez').then(
-      (answer) => answer.status,
+      (response) => response.status,
       () => 0,
     )
   assert.equal(status, 200)
   assert.equal(front.port, port)
 })
 
-test('one address cannot hold all connections: it hears so, others are served', async (t) => {
+test('returns 503 to an address over its connection limit and serves other addresses', async (t) => {
   const { port, front } = await setUp(t, { hosts: ['127.0.0.1', '::1'], maxConnections: 40 })
   const open = Array.from({ length: 16 }, () => connect(port, '127.0.0.1'))
   await until(() => front.counters().connectionsNow === 16)
-  const crowded = await failure(port, `/announce?${query(1)}`, {}, 503)
-  assert.match(crowded.reason, /too many connections from your address/)
+  const overLimit = await failure(port, `/announce?${query(1)}`, {}, 503)
+  assert.match(overLimit.reason, /too many connections from your address/)
   assert.equal(front.counters().connectionsCrowded, 1)
   assert.equal((await get(port, '/livez', { host: '::1' })).status, 200)
   for (const socket of open) socket.destroy()
 })
 
-test('a proxy that is trusted may hold as many as it needs', async (t) => {
+test('exempts a trusted proxy from the per-address connection limit', async (t) => {
   const { port, front } = await setUp(t, { maxConnections: 40, trustedProxies: ['127.0.0.1'] })
   const open = Array.from({ length: 30 }, () => connect(port, '127.0.0.1'))
   await until(() => front.counters().connectionsNow === 30)
@@ -128,24 +129,24 @@ test('a proxy that is trusted may hold as many as it needs', async (t) => {
   for (const socket of open) socket.destroy()
 })
 
-test('a client that sends a flood ahead of its parked answer is not read meanwhile, and then answered', async (t) => {
+test('stops reading pipelined requests while an announce awaits commit, then responds to all', async (t) => {
   const { replica, port, front } = await setUp(t)
   replica.outcome = null
   const flood = line(`/scrape?${scrapeQuery([hash(1)])}`).repeat(3000)
   const last = line('/livez', 'Connection: close\r\n')
-  const answers = raw(port, [line(`/announce?${query(1)}`), flood + last])
+  const responses = raw(port, [line(`/announce?${query(1)}`), flood + last])
   await until(() => front.counters().parkedNow === 1)
   assert.equal(front.counters().answered, 0)
   replica.outcome = APPLIED
   replica.turn()
-  assert.equal(statuses(await answers).length, 3002)
+  assert.equal(statuses(await responses).length, 3002)
 })
 
-test('however many ask at once, a page is made once', async (t) => {
+test('renders a page once for concurrent requests', async (t) => {
   const gate = Promise.withResolvers<void>()
-  let made = 0
+  let renders = 0
   const stats = async () => {
-    made++
+    renders++
     await gate.promise
     return { role: 'leader' }
   }
@@ -154,11 +155,11 @@ test('however many ask at once, a page is made once', async (t) => {
   await until(() => front.counters().pages === 5)
   gate.resolve()
   for (const page of pages) assert.equal((await page).status, 200)
-  assert.equal(made, 1)
+  assert.equal(renders, 1)
 })
 
-/** Connections that send `request` without end, and read nothing. */
-function deaf(port: number, count: number, request: string): { close(): void } {
+/** Opens `count` connections that send `request` in an endless loop and never read. */
+function floodWithoutReading(port: number, count: number, request: string): { close(): void } {
   const burst = Buffer.from(request.repeat(Math.ceil(400_000 / request.length)))
   const sockets = Array.from({ length: count }, () => {
     const socket = connect(port, '127.0.0.1')
@@ -179,16 +180,16 @@ function deaf(port: number, count: number, request: string): { close(): void } {
 
 const many = `/scrape?${scrapeQuery(Array.from({ length: 74 }, (_, i) => hash(i)))}`
 for (const path of ['/', '/stats', '/metrics', '/announce', `/announce?${query(1)}`, many])
-  test(`clients that ask for ${path.slice(0, 20)} without end and read nothing hold little, and keep nobody out`, async (t) => {
-    // Large, so that the kernel's own buffers are full soon.
+  test(`clients that flood ${path.slice(0, 20)} without reading use bounded memory and block no other client`, async (t) => {
+    // Large responses fill the kernel's socket buffers quickly.
     const filler = 'x'.repeat(100_000)
     const { port, front } = await setUp(t, {
       stats: () => ({ filler }),
       metricsText: async () => filler,
     })
-    const { close } = deaf(port, 4, line(path))
+    const { close } = floodWithoutReading(port, 4, line(path))
     t.after(close)
-    // Each has an answer that it does not take; from then on it is not read.
+    // Once a connection has an unread response, the server stops reading from it.
     await until(() => (front.counters().clogged ?? 0) >= 4)
     const before = front.counters()
     for (let n = 0; n < 20; n++) assert.equal((await get(port, '/livez')).status, 200)
@@ -198,7 +199,7 @@ for (const path of ['/', '/stats', '/metrics', '/announce', `/announce?${query(1
     assert((after.pages ?? 0) - (before.pages ?? 0) <= 20 + 4, 'pages only for the one that reads')
   })
 
-test('a client that does not read is made to wait, and gets every answer when it does', async (t) => {
+test('applies backpressure to a client that does not read, and delivers every response when it resumes', async (t) => {
   const { port, front } = await setUp(t)
   const socket = connect(port, '127.0.0.1')
   await once(socket, 'connect')

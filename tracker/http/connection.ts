@@ -1,94 +1,106 @@
-// One client connection: text in, answers out, in order and one at a time. Plain tracker requests are read in
-// place (plain.ts), all others by their head (head.ts, general.ts). Reading stops while answers are not
-// taken, while one is awaited, and while others have their turn. Refuses: to hold more than its bounds; to
-// know what is asked.
+// One HTTP/1.1 client connection. Requests are processed one at a time and in order. Ordinary tracker
+// requests take the fast path (plain.ts), and all others the general parser (head.ts, general.ts). To bound
+// memory, reading pauses while the client is not reading responses, while a response is pending, and while
+// the connection waits for its next time slice.
 
 import type { Socket } from 'node:net'
 import { TLS_FIRST } from '@skep/cli/securing.ts'
 import { monotonicMs } from '../threads/state.ts'
-import type { Asker } from './address.ts'
+import type { ClientAddress } from './address.ts'
 import { bodyOf } from './body.ts'
-import { onlyTls } from './general.ts'
+import { redirectToTls } from './general.ts'
 import { isWebSocket } from './handed.ts'
-import { endOfHead, faultyHead, type Head, NO_HTTP, NOT_YET, readHead } from './head.ts'
-import { type Asked, askedIn, JsonCall } from './lean.ts'
+import { endOfHead, type Head, INCOMPLETE_HEAD, invalidHead, NOT_HTTP, readHead } from './head.ts'
+import { type FastCallRequest, JsonCall, parseFastCall } from './lean.ts'
 import { UNSENT_BYTES } from './listeners.ts'
-import type { ConnectionOwner, Other, Visitor } from './owner.ts'
+import type { ConnectionOwner, ConnectionSource, UpgradeTarget } from './owner.ts'
 import type { Page } from './pages.ts'
 import { callResponse, httpResponse, jsonResponse, pageResponse, streamHead } from './reply.ts'
-import { CALL_MOST_BYTES, cameSecure, faultAnswer, isCall, isStream, type StreamAnswer } from './service.ts'
-import { CALL_UNITS, CONNECTION_UNITS, PAGE_UNITS, type Place, unitsOf } from './turns.ts'
+import {
+  arrivedOverTls,
+  errorCallResponse,
+  isCall,
+  isStream,
+  MAX_CALL_BYTES,
+  type StreamCallResponse,
+} from './service.ts'
+import { type AddressQuota, CALL_UNITS, CONNECTION_UNITS, PAGE_UNITS, unitsOf } from './turns.ts'
 import type { Waiter } from './waiter.ts'
 
-/** Answers to requests sent in one go are written out at this many bytes. */
+/** Responses to pipelined requests are flushed when they reach this many bytes. */
 const BATCH_BYTES = 32 * 1024
-/** Bytes that are read and dropped after the last answer, so that the client gets it. */
-const AFTER_BYTES = 1024 * 1024
+/**
+ * Maximum number of bytes read and discarded after the last response. Draining avoids a TCP reset that could
+ * discard the response.
+ */
+const MAX_LINGER_BYTES = 1024 * 1024
 
-/** Milliseconds a new connection may stay silent, and a request may take to arrive. */
+/**
+ * Time limit for a new connection to send something, and for a request to arrive completely, in milliseconds.
+ */
 const FIRST_REQUEST_MS = 10_000
-/** Milliseconds a connection may stay silent between requests. */
+/** Idle timeout between requests, in milliseconds. */
 const KEEP_ALIVE_MS = 60_000
-/** The same while connections are scarce. */
-const SCARCE_MS = 5000
-/** Milliseconds a client may take over its answers. */
+/** Idle timeout when the server is near its connection limit, in milliseconds. */
+const NEAR_LIMIT_IDLE_MS = 5000
+/** Time limit for a client to read its responses, in milliseconds. */
 const UNREAD_MS = 30_000
-/** And to close its side after the last one. */
-const AFTER_MS = 2000
+/** Time limit for a client to close its side after the last response, in milliseconds. */
+const LINGER_MS = 2000
 
-export class Connection implements Waiter, Visitor {
+export class Connection implements Waiter, ConnectionSource {
   gone = false
   readonly form = null
   readonly trusted: boolean
-  readonly asker: Asker
-  readonly place: Place
+  readonly asker: ClientAddress
+  readonly place: AddressQuota
   readonly secure: boolean
-  /** Only TLS is spoken here, and this is none. */
-  private readonly unwanted: boolean
-  /** Monotonic milliseconds of the last byte or answer. */
+  /** True if TLS is required and this connection does not use it. */
+  private readonly needsTls: boolean
+  /** Monotonic time of the last activity, in milliseconds. */
   private activeMs: number
-  /** At least one request was answered. */
+  /** True once at least one response has been sent. */
   private served = false
-  /** Between a request and its answer. */
+  /** True while a response is pending. */
   private busy = false
-  /** Waits for its turn. */
+  /** True while the connection waits for its next time slice. */
   private queued = false
-  /** The client does not take its answers: nothing is read until it does. */
-  private clogged = false
-  /** The last answer is out. */
+  /** True while the client is not reading its responses. Reading is paused until it does. */
+  private backpressured = false
+  /** True once the last response has been written. */
   private closing = false
-  /** The client has said all it will say; it may still read. */
+  /** True once the client has closed its sending side. It may still read. */
   private ended = false
   private paused = false
-  /** What was read and not looked at yet: requests behind the one at hand, or the beginning of one. */
+  /** Unprocessed input: pipelined requests or an incomplete one. */
   private rest = ''
-  /** When that beginning came; 0: none is awaited. */
+  /** Time at which the incomplete request started to arrive, or 0 if there is none. */
   private partialMs = 0
-  private held = 0
+  private bufferedBytes = 0
   private dropped = 0
-  /** Where the request after the one at hand begins. */
+  /** Offset of the request after the current one. */
   private next = 0
-  /** The client was told to send the body it holds back. */
+  /** True if `100 Continue` was sent for the current request. */
   private continued = false
-  /** Aborted if the client leaves during its call. */
+  /** The RPC in progress, if any. It is aborted if the client disconnects. */
   private call: { abort(): void } | null = null
   private streaming = false
-  /** Goes on with a stream. */
+  /** Resumes a streaming response after backpressure. */
   private drained: () => void = () => {}
-  /** Of the answer that is awaited. */
+  /** Framing options for the pending response. */
   private closeAfter = false
   private keepAlive = false
   private headOnly = false
   private readonly socket: Socket
   private readonly owner: ConnectionOwner
 
-  constructor(socket: Socket, visitor: Visitor, owner: ConnectionOwner, nowMs: number) {
+  constructor(socket: Socket, visitor: ConnectionSource, owner: ConnectionOwner, nowMs: number) {
     this.socket = socket
     this.asker = visitor.asker
     this.trusted = visitor.trusted
     this.place = visitor.place
     this.secure = visitor.secure
-    this.unwanted = owner.tls === 'required' && !visitor.secure
+    this.needsTls = owner.tls === 'required' && !visitor.secure
     this.owner = owner
     this.activeMs = nowMs
     socket.on('data', this.onData)
@@ -101,27 +113,28 @@ export class Connection implements Waiter, Visitor {
   private readonly onData = (chunk: Buffer): void => {
     if (this.closing) {
       this.dropped += chunk.length
-      if (this.dropped > AFTER_BYTES) this.socket.destroy()
+      if (this.dropped > MAX_LINGER_BYTES) this.socket.destroy()
       return
     }
     const text = chunk.toString('latin1', 0, chunk.length)
-    if (this.busy || this.clogged || this.queued) {
-      this.keep(this.rest + text)
+    if (this.busy || this.backpressured || this.queued) {
+      this.setBuffered(this.rest + text)
       this.pause()
     } else this.process(this.rest === '' ? text : this.rest + text)
   }
 
   private readonly onEnd = (): void => {
     this.ended = true
-    // An answer is waited for; a stream has no end, and who closes its side has gone.
+    // A half-closed client still gets its pending response. A stream never ends, so there a half-close counts
+    // as a disconnect.
     if (this.streaming) this.socket.destroy()
-    else this.settle()
+    else this.updateFlow()
   }
 
   private readonly onDrain = (): void => {
     this.activeMs = monotonicMs()
-    if (!this.clogged || this.socket.writableLength >= UNSENT_BYTES) return
-    this.clogged = false
+    if (!this.backpressured || this.socket.writableLength >= UNSENT_BYTES) return
+    this.backpressured = false
     this.account()
     this.drained()
     this.continue()
@@ -134,18 +147,18 @@ export class Connection implements Waiter, Visitor {
     this.call?.abort()
     this.drained()
     this.rest = ''
-    this.owner.hold(-this.held)
-    this.held = 0
+    this.owner.hold(-this.bufferedBytes)
+    this.bufferedBytes = 0
     this.owner.left(this)
   }
 
-  /** Answers as much of `text` as it may now; the rest is kept. */
+  /** Processes as many requests in `text` as the time slice allows, and buffers the rest. */
   private process(text: string): void {
     const { owner, place } = this
     const { tracker, plain, turns } = owner
     const now = monotonicMs()
     this.activeMs = now
-    if (this.rest !== '') this.keep('')
+    if (this.rest !== '') this.setBuffered('')
     let units = CONNECTION_UNITS
     let out = ''
     let at = 0
@@ -157,8 +170,8 @@ export class Connection implements Waiter, Visitor {
       }
       const from = at
       let response: string
-      let asked: Asked | null
-      if (!this.unwanted && plain.read(text, at)) {
+      let parsed: FastCallRequest | null
+      if (!this.needsTls && plain.read(text, at)) {
         const asker = this.trusted ? owner.networks.client(plain.forwardedFor) : this.asker
         this.closeAfter = plain.close
         this.keepAlive = false
@@ -166,21 +179,25 @@ export class Connection implements Waiter, Visitor {
         this.busy = !tracker.request(kind, query, queryFrom, queryEnd, asker, this, now)
         response = this.busy ? '' : httpResponse(tracker.status, tracker.body, this.closeAfter)
         at = next
-      } else if (!this.unwanted && plain.readCall(text, at) && (asked = askedIn(text, plain)) !== null) {
+      } else if (
+        !this.needsTls &&
+        plain.readCall(text, at) &&
+        (parsed = parseFastCall(text, plain)) !== null
+      ) {
         at = plain.next
-        response = this.lean(asked, now)
+        response = this.handleFastCall(parsed, now)
       } else {
         if (text.charCodeAt(at) === 13 && text.charCodeAt(at + 1) === 10) {
           at += 2
           continue
         }
-        if (at === 0 && !this.served && this.isOther(text)) return
+        if (at === 0 && !this.served && this.detectOtherProtocol(text)) return
         const end = endOfHead(text, at)
-        if (end === NOT_YET) break
-        const answered = this.general(text, at, end, now)
+        if (end === INCOMPLETE_HEAD) break
+        const result = this.handleSlowPath(text, at, end, now)
         if (this.gone) return
-        if (answered === null) break
-        response = answered
+        if (result === null) break
+        response = result
         if (end > 0) at = this.next
       }
       const cost = unitsOf(at - from, response.length)
@@ -197,23 +214,26 @@ export class Connection implements Waiter, Visitor {
       if (out.length < BATCH_BYTES) continue
       this.write(out)
       out = ''
-      if (this.clogged) break
+      if (this.backpressured) break
     }
-    if (at < text.length) this.keep(at === 0 ? text : text.slice(at))
+    if (at < text.length) this.setBuffered(at === 0 ? text : text.slice(at))
     if (out !== '') this.write(out)
     owner.worked()
-    this.settle()
+    this.updateFlow()
   }
 
-  /** An ordinary call in JSON; '' and `busy`: the answer comes later. */
-  private lean(asked: Asked, now: number): string {
+  /**
+   * Handles a JSON RPC on the fast path. Returns the response, or '' with `busy` set if it will be sent
+   * later.
+   */
+  private handleFastCall(parsed: FastCallRequest, now: number): string {
     const { owner } = this
     const { kind, close, forwardedFor } = owner.plain
     const asker = this.trusted ? owner.networks.client(forwardedFor) : this.asker
     this.closeAfter = close
     this.keepAlive = false
     owner.leanCall()
-    const form = new JsonCall(asked, this, () => {
+    const form = new JsonCall(parsed, this, () => {
       this.call?.abort()
       this.call = null
       this.reply(jsonResponse(form.status, form.body, this.closeAfter))
@@ -225,27 +245,33 @@ export class Connection implements Waiter, Visitor {
     return ''
   }
 
-  /** What comes first is no HTTP/1.1: another takes the connection over. */
-  private isOther(text: string): boolean {
+  /**
+   * Hands the connection off if its first bytes are a TLS handshake or the HTTP/2 preface. Returns true in
+   * that case.
+   */
+  private detectOtherProtocol(text: string): boolean {
     const { owner } = this
     if (text.charCodeAt(0) === TLS_FIRST && owner.tls !== 'off' && !this.secure) {
       this.queued = true
-      this.keep(text)
+      this.setBuffered(text)
       owner.handshake(this.place, () => {
         if (this.gone) return
         const { rest } = this
-        this.keep('')
+        this.setBuffered('')
         this.upgrade(rest, 'tls')
       })
       return true
     }
-    if (!text.startsWith(HTTP2)) return false
+    if (!text.startsWith(HTTP2_PREFACE)) return false
     this.upgrade(text, 'http2')
     return true
   }
 
-  /** HTTP/2, WebSockets and TLS have bounds of their own. */
-  private upgrade(rest: string, to: Other): null {
+  /**
+   * Detaches from the socket and hands it to the HTTP/2, WebSocket or TLS handler, which enforces its own
+   * limits.
+   */
+  private upgrade(rest: string, to: UpgradeTarget): null {
     const { socket } = this
     socket.pause()
     socket.off('data', this.onData)
@@ -259,19 +285,20 @@ export class Connection implements Waiter, Visitor {
   }
 
   /**
-   * Answers a request that is not plain; '' and `busy`: the answer comes later; null: it is not all there.
+   * Handles a request on the slow path. Returns the response, or '' with `busy` set if it will be sent later.
+   * Returns null if the request is incomplete or the connection was upgraded.
    */
-  private general(text: string, at: number, end: number, now: number): string | null {
+  private handleSlowPath(text: string, at: number, end: number, now: number): string | null {
     const { owner } = this
-    const head = end > 0 ? readHead(text, at, end) : end === NO_HTTP ? BROKEN : LONG
+    const head = end > 0 ? readHead(text, at, end) : end === NOT_HTTP ? BAD_REQUEST : HEADERS_TOO_LARGE
     const asker = this.trusted ? owner.networks.client(head.forwardedFor) : this.asker
     this.next = end
-    const elsewhere = this.unwanted && head.fault === 0 ? onlyTls(head, this, owner.counts) : null
-    if (elsewhere !== null) {
+    const redirect = this.needsTls && head.fault === 0 ? redirectToTls(head, this, owner.counts) : null
+    if (redirect !== null) {
       this.closeAfter = true
-      return this.pageText(elsewhere)
+      return this.pageText(redirect)
     }
-    if (head.fault === 0 && isCall(head.path)) return this.called(text, end, head, asker)
+    if (head.fault === 0 && isCall(head.path)) return this.handleCall(text, end, head, asker)
     if (owner.webSockets && isWebSocket(head)) return this.upgrade(text.slice(end), head)
     owner.counts.general++
     const answer = owner.general({ ...head, secure: this.secure }, asker, this, now)
@@ -294,9 +321,9 @@ export class Connection implements Waiter, Visitor {
     return ''
   }
 
-  private called(text: string, end: number, head: Head, asker: Asker | null): string | null {
+  private handleCall(text: string, end: number, head: Head, asker: ClientAddress | null): string | null {
     const { owner } = this
-    const body = bodyOf(text, end, head, CALL_MOST_BYTES)
+    const body = bodyOf(text, end, head, MAX_CALL_BYTES)
     if (body.kind === 'partial') {
       const expects = head.fields.some(([name, value]) => name === 'expect' && /^100-continue$/i.test(value))
       if (expects && !this.continued) this.write('HTTP/1.1 100 Continue\r\n\r\n')
@@ -308,17 +335,17 @@ export class Connection implements Waiter, Visitor {
     this.closeAfter = head.closeAfterBody || body.kind !== 'body'
     if (body.kind === 'long') {
       owner.counts.badRequests++
-      const message = `a request may have ${CALL_MOST_BYTES} bytes`
-      return callResponse(faultAnswer(429, 'resource_exhausted', message), true)
+      const message = `a request may have ${MAX_CALL_BYTES} bytes`
+      return callResponse(errorCallResponse(429, 'resource_exhausted', message), true)
     }
     if (body.kind !== 'body') {
       owner.counts.badRequests++
-      return callResponse(faultAnswer(400, 'invalid_argument', 'the body is broken'), true)
+      return callResponse(errorCallResponse(400, 'invalid_argument', 'the body is broken'), true)
     }
     this.next = body.next
     owner.turns.use(this.place, CALL_UNITS)
     const { method, path, fields } = head
-    const secure = cameSecure(this, fields)
+    const secure = arrivedOverTls(this, fields)
     const gone = new AbortController()
     const { signal } = gone
     this.call = gone
@@ -335,10 +362,10 @@ export class Connection implements Waiter, Visitor {
   }
 
   /**
-   * A stream's end is the connection's, so that no piece needs a length. The next one is made when the last
-   * was taken.
+   * Sends a streaming response. Closing the connection marks its end, so chunks need no length. The next
+   * chunk is produced only when there is no backpressure.
    */
-  private async stream(answer: StreamAnswer): Promise<void> {
+  private async stream(answer: StreamCallResponse): Promise<void> {
     this.closeAfter = true
     this.streaming = true
     if (this.ended) this.socket.destroy()
@@ -347,7 +374,7 @@ export class Connection implements Waiter, Visitor {
       if (this.gone) return
       this.activeMs = monotonicMs()
       this.write(piece)
-      if (this.clogged) await new Promise<void>((resolve) => (this.drained = resolve))
+      if (this.backpressured) await new Promise<void>((resolve) => (this.drained = resolve))
     }
     this.call = null
     this.reply('')
@@ -375,7 +402,7 @@ export class Connection implements Waiter, Visitor {
     this.continue()
   }
 
-  /** Its turn has come. */
+  /** Called when the connection's next time slice starts. */
   turn(): void {
     if (this.gone) return
     if (!this.owner.turns.roomFor(this.place)) {
@@ -386,17 +413,20 @@ export class Connection implements Waiter, Visitor {
     this.continue()
   }
 
-  /** Goes on with what was read ahead. */
+  /** Continues with buffered input. */
   private continue(): void {
-    if (this.busy || this.clogged || this.queued || this.closing) return
-    if (this.rest === '') this.settle()
+    if (this.busy || this.backpressured || this.queued || this.closing) return
+    if (this.rest === '') this.updateFlow()
     else this.process(this.rest)
   }
 
-  /** Nothing more can be done with what is there: more is read, or none will come. */
-  private settle(): void {
+  /**
+   * Called when no buffered input can be processed. Pauses or resumes reading, or closes the connection if
+   * the client is done.
+   */
+  private updateFlow(): void {
     if (this.closing || this.gone) return
-    if (this.busy || this.clogged || this.queued) {
+    if (this.busy || this.backpressured || this.queued) {
       if (this.rest !== '') this.pause()
       return
     }
@@ -407,10 +437,10 @@ export class Connection implements Waiter, Visitor {
     }
     if (!this.ended) return
     if (this.rest === '') this.socket.end()
-    else this.fault(BROKEN)
+    else this.sendError(BAD_REQUEST)
   }
 
-  private fault(head: Head): void {
+  private sendError(head: Head): void {
     const answer = this.owner.general(head, null, this, this.activeMs)
     this.closeAfter = true
     this.headOnly = false
@@ -425,76 +455,88 @@ export class Connection implements Waiter, Visitor {
 
   private write(text: string | Uint8Array): void {
     const { socket } = this
-    // What TLS lets wait is more than that: its own limit cannot be set.
+    // A TLS socket's high-water mark is higher than ours and cannot be set, so `drain` may not fire. Use the
+    // write callback.
     const out = this.secure ? this.onDrain : undefined
     if (typeof text === 'string') socket.write(text, 'latin1', out)
     else socket.write(text, out)
     if (socket.writableLength < UNSENT_BYTES) return
-    this.clogged = true
+    this.backpressured = true
     this.owner.counts.clogged++
     this.pause()
     this.account()
   }
 
-  /** The last answer: what the client still sends is dropped, so that the answer reaches it. */
+  /**
+   * Sends the last response. Further input is read and discarded, so that the response reaches the client.
+   */
   private finish(out: string): void {
     this.closing = true
     this.served = true
     this.socket.end(out, 'latin1')
-    this.keep('')
+    this.setBuffered('')
     if (this.paused) this.socket.resume()
     this.owner.worked()
   }
 
-  private keep(rest: string): void {
-    // A copy: a slice would keep alive all that was read with it.
+  private setBuffered(rest: string): void {
+    // Copy the text, because a slice would keep the whole chunk in memory.
     this.rest = rest === '' ? '' : Buffer.from(rest, 'latin1').toString('latin1')
     this.account()
   }
 
   private account(): void {
-    const held = this.rest.length + (this.clogged || this.closing ? this.socket.writableLength : 0)
-    const more = held - this.held
-    this.held = held
+    const bufferedBytes =
+      this.rest.length + (this.backpressured || this.closing ? this.socket.writableLength : 0)
+    const more = bufferedBytes - this.bufferedBytes
+    this.bufferedBytes = bufferedBytes
     if (more === 0 || this.owner.hold(more) || more < 0) return
     this.owner.counts.overheld++
     this.socket.destroy()
   }
 
-  /** Once a second: ends a connection on which nothing moves. `scarce`: few more may come. */
-  sweep(nowMs: number, scarce: boolean): void {
+  /**
+   * Closes the connection if it has timed out. Called once per second. `nearLimit` is true when few
+   * connection slots are left.
+   */
+  sweep(nowMs: number, nearLimit: boolean): void {
     const { owner, socket } = this
-    const silent = nowMs - this.activeMs
-    const unread = this.clogged || socket.writableLength > 0
-    if ((this.busy || this.queued) && !this.clogged) return
+    const idleMs = nowMs - this.activeMs
+    const unread = this.backpressured || socket.writableLength > 0
+    if ((this.busy || this.queued) && !this.backpressured) return
     if (this.partialMs !== 0 && nowMs - this.partialMs > FIRST_REQUEST_MS && !unread && !this.closing) {
       owner.counts.connectionsTimedOut++
-      this.fault(LATE)
+      this.sendError(REQUEST_TIMEOUT)
       return
     }
-    const most = unread
+    const timeoutMs = unread
       ? UNREAD_MS
       : this.closing
-        ? AFTER_MS
-        : Math.min(this.served ? KEEP_ALIVE_MS : FIRST_REQUEST_MS, scarce ? SCARCE_MS : KEEP_ALIVE_MS)
-    if (silent < most) return
+        ? LINGER_MS
+        : Math.min(
+            this.served ? KEEP_ALIVE_MS : FIRST_REQUEST_MS,
+            nearLimit ? NEAR_LIMIT_IDLE_MS : KEEP_ALIVE_MS,
+          )
+    if (idleMs < timeoutMs) return
     if (!this.closing) owner.counts.connectionsTimedOut++
     socket.destroy()
   }
 
-  /** The front end stops, and all that waited is answered. */
+  /** Called on shutdown, after all pending requests have received their responses. */
   farewell(): void {
     this.socket.destroy()
   }
 
-  /** Ends the connection; a parked answer is lost. */
+  /** Closes the connection. A pending response is lost. */
   close(): void {
     this.socket.destroy()
   }
 }
 
-/** How each HTTP/2 connection begins (RFC 9113, 3.4); no request of HTTP/1.1 does. */
-const HTTP2 = 'PRI * HTTP/2.0\r\n\r\n'
-const BROKEN = faultyHead(400)
-const LATE = faultyHead(408)
-const LONG = faultyHead(431)
+/**
+ * The start of the HTTP/2 connection preface (RFC 9113, section 3.4). No HTTP/1.1 request starts this way.
+ */
+const HTTP2_PREFACE = 'PRI * HTTP/2.0\r\n\r\n'
+const BAD_REQUEST = invalidHead(400)
+const REQUEST_TIMEOUT = invalidHead(408)
+const HEADERS_TOO_LARGE = invalidHead(431)

@@ -1,5 +1,5 @@
-// What the HTTP front end counts, by name. Each limit has its counter here.
-// Refuses: anything by client or torrent.
+// Counters of the HTTP front end, with their help text. Every limit has a counter. None is broken down by
+// client or torrent.
 
 export const HTTP_COUNTERS = {
   connections: 'Connections taken',

@@ -1,5 +1,5 @@
-// Thousands at once: calls that wait for their outcome, on both paths, and connections beyond what may be
-// open. Everybody who was taken is answered once, others meanwhile are served, and all places are free
+// Load tests with thousands of pending RPCs (fast and slow path) and with more connections than the limit.
+// Every accepted request gets one response, other clients are served meanwhile, and all slots are released
 // afterwards.
 
 import assert from 'node:assert/strict'
@@ -20,14 +20,14 @@ const STREAMS = 100
 const messageOf = (n: number): Buffer => {
   const peerId = Buffer.alloc(20, 65)
   peerId.writeUInt32BE(n)
-  const said = { infoHash: hash(1), peerId, port: 1024 + n, leftBytes: 5n, event: 1, numwant: 0 }
-  const message = toBinary(AnnounceRequestSchema, create(AnnounceRequestSchema, said))
+  const fields = { infoHash: hash(1), peerId, port: 1024 + n, leftBytes: 5n, event: 1, numwant: 0 }
+  const message = toBinary(AnnounceRequestSchema, create(AnnounceRequestSchema, fields))
   const head = Buffer.alloc(5)
   head.writeUInt32BE(message.length, 1)
   return Buffer.concat([head, message])
 }
 
-/** Leechers that the answer tells of, by gRPC; `headers`: those that make it the general path's. */
+/** Announces over gRPC and returns the leecher count. `headers` can force the slow path. */
 function call(session: ClientHttp2Session, n: number, headers: Record<string, string>): Promise<number> {
   const path = '/skep.tracker.v1.Tracker/Announce'
   const stream = session.request({
@@ -52,7 +52,7 @@ for (const [path, headers] of Object.entries({
   'read by hand': {},
   'of the general path': { 'grpc-encoding': 'identity' },
 }))
-  test(`${SESSIONS * STREAMS} parked calls ${path} are answered, and others meanwhile`, async (t) => {
+  test(`responds to ${SESSIONS * STREAMS} calls that await commit and serves other clients meanwhile (${path})`, async (t) => {
     const { port, replica, front } = await setUp(t, { maxConnections: 200 }, { slots: 8192 })
     await announce({ port }, 1)
     replica.outcome = null
@@ -78,15 +78,15 @@ for (const [path, headers] of Object.entries({
     await until(() => front.counters().connectionsNow === 0)
   })
 
-test('thousands of connections from many addresses: some are taken, none for good', async (t) => {
-  const most = 256
-  const { port, front } = await setUp(t, { maxConnections: most })
+test('stays near the connection limit under thousands of connections and releases them all', async (t) => {
+  const limit = 256
+  const { port, front } = await setUp(t, { maxConnections: limit })
   const open = new Set<Socket>()
   const flood = Array.from({ length: 4000 }, (_, n) => {
     const socket = connect({ port, host: '127.0.0.1', localAddress: `127.0.${1 + (n % 50)}.1` })
     open.add(socket)
     socket.on('error', () => {})
-    // Half of them say something that is no end of a request.
+    // Half of the connections send an incomplete request.
     if (n % 2 === 0) socket.write('POST /skep.tracker.v1.Tracker/Publish HTTP/1.1\r\nHost: t\r\n')
     return new Promise<void>((resolve) =>
       socket.once('close', () => {
@@ -96,7 +96,7 @@ test('thousands of connections from many addresses: some are taken, none for goo
     )
   })
   await until(() => front.counters().connectionsRefused > 0)
-  assert.ok(front.counters().connectionsNow <= most + 64, `${front.counters().connectionsNow} are open`)
+  assert.ok(front.counters().connectionsNow <= limit + 64, `${front.counters().connectionsNow} are open`)
   for (const socket of open) socket.destroy()
   await Promise.all(flood)
   await until(() => front.counters().connectionsNow === 0)

@@ -1,33 +1,37 @@
-// Another form than BEP 3 of asking and being told: what reads its own request, and is given figures instead
-// of a bencoded body. Refuses: rules; those are the tracker's, for all forms alike.
+// Interface for request encodings other than BEP 3, such as JSON and protobuf. An implementation parses its
+// own request and receives results as values instead of a bencoded body. The tracker applies the same rules
+// to every encoding.
 
-import type { Shown } from '../credentials/shown.ts'
-import type { Asker } from './address.ts'
+import type { PresentedCredential } from '../credentials/shown.ts'
+import type { ClientAddress } from './address.ts'
 import type { AnnounceQuery, ScrapeQuery } from './query.ts'
 import type { Counts, Intervals } from './reply.ts'
 
 /**
- * Why there is no answer. `unavailable`: nothing has happened, and it may be otherwise soon; `unknown`: it is
- * not known whether it happened.
+ * Why a request failed. `nobody`: a trusted proxy did not report the client's address. `unavailable`: the
+ * request had no effect and can be retried soon. `unknown`: the request may or may not have taken effect.
  */
-export type Why = 'invalid' | 'unauthenticated' | 'forbidden' | 'nobody' | 'unavailable' | 'unknown'
+export type FailureKind = 'invalid' | 'unauthenticated' | 'forbidden' | 'nobody' | 'unavailable' | 'unknown'
 
-export interface Form {
-  /** Writes the request into `query`. */
+export interface RequestCodec {
+  /** Writes the parsed request into `query`. */
   readAnnounce(query: AnnounceQuery): void
   readScrape(query: ScrapeQuery): void
-  /** Writes what lets the asker in, if it brings anything, into `shown`. Only where tickets are looked at. */
-  show(shown: Shown): void
-  /** `peers`: count4 x 6 bytes, then count6 x 18; theirs no longer after the call. */
+  /** Writes the request's credential, if any, into `credential`. Called only when passkeys are enabled. */
+  show(credential: PresentedCredential): void
+  /**
+   * Delivers a successful announce. `peers` holds `count4` 6-byte entries followed by `count6` 18-byte
+   * entries, and is valid only during the call.
+   */
   announced(
     counts: Counts,
     intervals: Intervals,
-    asker: Asker,
+    client: ClientAddress,
     peers: Uint8Array,
     count4: number,
     count6: number,
   ): void
-  /** In the order asked. */
+  /** Delivers scrape results, in the order of the request. */
   scraped(counts: readonly Counts[]): void
-  failed(why: Why, reason: string): void
+  failed(why: FailureKind, reason: string): void
 }

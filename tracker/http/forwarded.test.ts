@@ -1,5 +1,5 @@
-// A proxy's word about who asks: what a client behind it gets, and whom the others are told of. Each case by
-// both ways of a request.
+// Tests X-Forwarded-For from a trusted proxy: the response to the client, and which address is stored. Each
+// case runs on the fast and the slow path.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,8 +8,8 @@ import { announce, get, hash, query, scrape, setUp } from './client.case.ts'
 
 const { port, front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.0.0.0/8'] })
 
-/** Headers that send a request the one way or the other. */
-const WAYS = { plain: {}, general: { 'Content-Length': '0' } } as const
+/** Headers that select the fast path (`plain`) or the slow path (`general`). */
+const PARSER_PATHS = { plain: {}, general: { 'Content-Length': '0' } } as const
 
 const unusable: readonly (readonly [string, Record<string, string | string[]>])[] = [
   ['no header at all', {}],
@@ -26,9 +26,9 @@ const unusable: readonly (readonly [string, Record<string, string | string[]>])[
   ['text behind brackets', { 'X-Forwarded-For': '[2606:4700::1]x' }],
   ['another header that nobody reads', { Forwarded: 'for=8.8.8.8', 'X-Real-IP': '8.8.8.8' }],
 ]
-for (const [way, headers] of Object.entries(WAYS)) {
+for (const [way, headers] of Object.entries(PARSER_PATHS)) {
   for (const [name, forwarded] of unusable)
-    test(`${way}: ${name}: nobody becomes a peer, and the client hears why`, async () => {
+    test(`${way}: rejects the announce with a reason and stores no peer: ${name}`, async () => {
       const infoHash = hash(40)
       for (const claim of ['', '&ip=9.9.9.9', '&ipv4=9.9.9.9', '&ipv6=2606:4700::9']) {
         const options = { headers: { ...headers, ...forwarded } as Record<string, string> }
@@ -45,7 +45,7 @@ for (const [way, headers] of Object.entries(WAYS)) {
       })
     })
 
-  test(`${way}: counts need no address: a scrape through a silent proxy is answered`, async () => {
+  test(`${way}: serves a scrape without X-Forwarded-For, because it needs no address`, async () => {
     const { status } = await get(port, `/scrape?info_hash=${'%28'.repeat(20)}`, { headers })
     assert.equal(status, 200)
   })
@@ -60,18 +60,22 @@ for (const [way, headers] of Object.entries(WAYS)) {
     ['IPv6 with a port', '[2606:4700::1]:1234', '2606:4700::1'],
   ]
   for (const [name, value, peer] of usable)
-    test(`${way}: ${name}: the client is the peer, whatever its query says`, async () => {
-      const wish = { infoHash: hash(41), numwant: 0 }
+    test(`${way}: uses the forwarded address and ignores addresses in the query: ${name}`, async () => {
+      const overrides = { infoHash: hash(41), numwant: 0 }
       const options = { headers: { ...headers, 'X-Forwarded-For': value } as Record<string, string> }
-      const reply = await announce({ port }, 1, wish, options)
+      const reply = await announce({ port }, 1, overrides, options)
       assert.equal(externalIpText(reply.externalIp!), peer)
-      const claimed = await get(port, `/announce?${query(1, wish)}&ip=9.9.9.9&ipv6=2606:4700::9`, options)
+      const claimed = await get(
+        port,
+        `/announce?${query(1, overrides)}&ip=9.9.9.9&ipv6=2606:4700::9`,
+        options,
+      )
       const second = strictAnnounceReply(claimed.body)
       assert(second.kind === 'announce')
       assert.equal(externalIpText(second.externalIp!), peer)
     })
 }
 
-test('what proxies did not say is counted', () => {
-  assert.equal(front.counters().refusedForwarded, Object.keys(WAYS).length * unusable.length * 4)
+test('counts announces with an unusable X-Forwarded-For header', () => {
+  assert.equal(front.counters().refusedForwarded, Object.keys(PARSER_PATHS).length * unusable.length * 4)
 })

@@ -1,53 +1,60 @@
-// A connection that has become something else, a WebSocket: its socket is another's, its places are still
-// taken here until it closes, so that all of the port's clients share one limit. Refuses: to look at what
-// goes over it.
+// Tracks connections that were upgraded to WebSockets. The WebSocket handler owns the socket, but it counts
+// against this port's connection limits until it closes, so that all clients of the port share one limit.
 
 import type { Socket } from 'node:net'
-import type { Asker } from './address.ts'
+import type { ClientAddress } from './address.ts'
 import type { Head } from './head.ts'
-import type { Turner } from './owner.ts'
-import { relayPlace, trackerPlace } from './places.ts'
-import type { Place } from './turns.ts'
+import type { Schedulable } from './owner.ts'
+import { matchRelayRoute, matchTrackerRoute } from './places.ts'
+import type { AddressQuota } from './turns.ts'
 
-/** What it may have of the port's turns, by its address; by `unitsOf` of the bytes asked and answered. */
-export type HandedShare = {
-  readonly from: Asker
+/**
+ * A WebSocket's access to its address's work budget per event loop iteration. `use` charges `unitsOf` the
+ * request and response bytes.
+ */
+export type WebSocketShare = {
+  readonly from: ClientAddress
   room(): boolean
-  use(asked: number, answered: number): void
-  later(turner: Turner): void
+  use(requestBytes: number, responseBytes: number): void
+  later(turner: Schedulable): void
 }
 
-/** Who takes WebSockets. `rest`: what was read behind the request. */
-export type WebSocketTaker = (
+/** Takes over upgraded sockets. `rest` holds the bytes that were read after the request head. */
+export type WebSocketHandler = (
   socket: Socket,
   request: Pick<Head, 'method' | 'path' | 'query' | 'fields'> & { readonly ticket: string | null },
   rest: Buffer,
-  share: HandedShare,
+  share: WebSocketShare,
 ) => void
 
-/** RFC 6455, 4.2.1, on the path of announces, or of agents and their pages. */
+/** True for a WebSocket upgrade (RFC 6455, section 4.2.1) on the announce path or an agent relay path. */
 export const isWebSocket = ({ fault, path, fields }: Head): boolean =>
   fault === 0 &&
-  (trackerPlace(path)?.name === 'announce' || relayPlace(path) !== null) &&
+  (matchTrackerRoute(path)?.name === 'announce' || matchRelayRoute(path) !== null) &&
   fields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
 
-/** The ticket in the URL of a WebSocket, in its path or its query; null: there is none. */
-export const webSocketTicket = ({ path, query }: Head): string | null =>
-  (trackerPlace(path) ?? relayPlace(path))?.ticket ?? new URLSearchParams(query).get('t')
+/** Returns the passkey from the path or query of a WebSocket URL, or null if there is none. */
+export const webSocketPasskey = ({ path, query }: Head): string | null =>
+  (matchTrackerRoute(path) ?? matchRelayRoute(path))?.ticket ?? new URLSearchParams(query).get('t')
 
-export class Handed {
-  readonly place: Place
-  readonly asker: Asker
+export class UpgradedConnection {
+  readonly place: AddressQuota
+  readonly asker: ClientAddress
   private readonly socket: Socket
 
-  constructor(socket: Socket, place: Place, asker: Asker, left: (handed: Handed) => void) {
+  constructor(
+    socket: Socket,
+    place: AddressQuota,
+    asker: ClientAddress,
+    onClose: (connection: UpgradedConnection) => void,
+  ) {
     this.socket = socket
     this.place = place
     this.asker = asker
-    socket.once('close', () => left(this))
+    socket.once('close', () => onClose(this))
   }
 
-  /** Whoever has it sees to that. */
+  /** The WebSocket handler is responsible for timeouts and shutdown. */
   sweep(): void {}
 
   farewell(): void {}

@@ -1,22 +1,22 @@
-// Whose handshake begins when, without a socket.
+// Tests the scheduling of TLS handshakes, without sockets.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Handshakes } from './handshakes.ts'
-import { Place } from './turns.ts'
+import { AddressQuota } from './turns.ts'
 
-test('a turn has few of them, and an address with many lets the others go between', () => {
+test('limits handshakes per iteration and alternates between addresses', () => {
   const handshakes = new Handshakes()
-  const [flood, honest] = [new Place(100, 100), new Place(100, 100)]
-  const begun: string[] = []
-  for (let n = 0; n < 10; n++) handshakes.begin(flood, () => begun.push('f'))
-  handshakes.begin(honest, () => begun.push('h'))
-  assert.equal(begun.join(''), 'ffff')
+  const [flood, honest] = [new AddressQuota(100, 100), new AddressQuota(100, 100)]
+  const started: string[] = []
+  for (let n = 0; n < 10; n++) handshakes.begin(flood, () => started.push('f'))
+  handshakes.begin(honest, () => started.push('h'))
+  assert.equal(started.join(''), 'ffff')
   assert.equal(handshakes.turn(), true)
-  assert.equal(begun.join(''), 'fffffhff')
+  assert.equal(started.join(''), 'fffffhff')
   assert.equal(handshakes.turn(), false)
-  assert.equal(begun.join(''), 'fffffhfffff')
+  assert.equal(started.join(''), 'fffffhfffff')
   handshakes.turn()
-  handshakes.begin(honest, () => begun.push('h'))
-  assert.equal(begun.length, 12)
+  handshakes.begin(honest, () => started.push('h'))
+  assert.equal(started.length, 12)
 })

@@ -1,37 +1,37 @@
-// Whose TLS handshake begins when: each costs as much as many announces, so a turn of the event loop has few,
-// and addresses take turns. Refuses: to bound how many wait: their connections are bounded.
+// Schedules TLS handshakes. One handshake costs as much as many announces, so only a few start per event loop
+// iteration, round-robin by address. The connection limits bound the queues.
 
-import type { Place } from './turns.ts'
+import type { AddressQuota } from './turns.ts'
 
-/** Begun in one turn, over all addresses: some five milliseconds. */
-const TURN_MOST = 4
+/** Maximum number of handshakes started per iteration, over all addresses. They take about 5 ms together. */
+const MAX_PER_ITERATION = 4
 
 export class Handshakes {
-  private readonly waiting = new Map<Place, (() => void)[]>()
-  private begun = 0
+  private readonly waiting = new Map<AddressQuota, (() => void)[]>()
+  private started = 0
 
-  /** `go` is called now, or in one of the next turns. */
-  begin(place: Place, go: () => void): void {
-    const queue = this.waiting.get(place)
-    if (queue !== undefined) queue.push(go)
-    else if (this.begun === TURN_MOST || this.waiting.size > 0) this.waiting.set(place, [go])
+  /** Calls `start` now or in a later iteration. */
+  begin(source: AddressQuota, start: () => void): void {
+    const queue = this.waiting.get(source)
+    if (queue !== undefined) queue.push(start)
+    else if (this.started === MAX_PER_ITERATION || this.waiting.size > 0) this.waiting.set(source, [start])
     else {
-      this.begun++
-      go()
+      this.started++
+      start()
     }
   }
 
-  /** A new turn. True: some still wait. */
+  /** Starts a new iteration. Returns true if handshakes are still waiting. */
   turn(): boolean {
-    this.begun = 0
-    for (const [place, queue] of this.waiting) {
-      if (this.begun === TURN_MOST) break
-      this.begun++
-      this.waiting.delete(place)
-      const go = queue.shift()!
-      // It is at the end now: the others come first.
-      if (queue.length > 0) this.waiting.set(place, queue)
-      go()
+    this.started = 0
+    for (const [source, queue] of this.waiting) {
+      if (this.started === MAX_PER_ITERATION) break
+      this.started++
+      this.waiting.delete(source)
+      const start = queue.shift()!
+      // Reinserting moves the address to the end of the round-robin order.
+      if (queue.length > 0) this.waiting.set(source, queue)
+      start()
     }
     return this.waiting.size > 0
   }

@@ -1,10 +1,11 @@
-// The two readers of a request agree wherever both read it, and neither ever throws.
+// Property tests: the fast and the general parser agree on every request that both accept, and neither
+// throws.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { endOfHead, readHead } from './head.ts'
-import { PlainRequest } from './plain.ts'
+import { FastPathParser } from './plain.ts'
 import { ANNOUNCE } from './tracker.ts'
 
 const pieces = [
@@ -44,8 +45,8 @@ const pieces = [
 ]
 const GOOD = ['GET /announce?a=b HTTP/1.1\r\nHost: t\r\n', 'GET /scrape?c=%61 HTTP/1.1\r\nHost: t\r\n']
 
-test('what the plain reader takes, the general one reads alike', () => {
-  const plain = new PlainRequest()
+test('the general parser gives the same result for every request that the fast path accepts', () => {
+  const plain = new FastPathParser()
   let both = 0
   fc.assert(
     fc.property(
@@ -79,7 +80,7 @@ test('what the plain reader takes, the general one reads alike', () => {
   assert(both > 500, `${both} were read by both`)
 })
 
-test('random bytes are no request, and no accident', () => {
+test('does not throw on random bytes', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
       const text = `${Buffer.from(bytes).toString('latin1')}\r\n\r\n`

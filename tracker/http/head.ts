@@ -1,38 +1,41 @@
-// The head of any request that plain.ts does not take: other paths, HTTP/1.0, HEAD, absolute targets, rarer
-// headers (RFC 9112). Refuses: whatever two parsers could read differently (a bare line feed, a folded
-// header, two Hosts), with the status that says so; bodies, which nothing here needs: the connection ends
-// after them.
+// General parser for HTTP/1.x request heads (RFC 9112). It handles what the fast path (plain.ts) does not:
+// other paths and methods, HTTP/1.0, absolute targets and uncommon headers. Rejects input that two parsers
+// could interpret differently, such as a bare line feed, a folded header or two Host headers. It also
+// determines the body framing. Only RPCs read a body; any other request with a body closes the connection.
 
 import { MAX_TARGET_BYTES } from './query.ts'
 
-/** Longest request head, bytes. */
+/** Maximum size of a request head, in bytes. */
 export const MAX_HEAD_BYTES = 16 * 1024
 
-/** A request line with its headers, or what is wrong with it. */
+/** A parsed request line with its headers, or a parse error. */
 export type Head = {
-  /** 0: it is in order. */
+  /** HTTP status of the parse error, or 0 if the head is valid. */
   readonly fault: number
   readonly method: string
-  /** From the slash to the question mark, percent-encoding undone. */
+  /** The percent-decoded path, without the query. */
   readonly path: string
-  /** After the question mark. */
+  /** The query, without the question mark. */
   readonly query: string
-  /** Of the target if it names one (RFC 9112, 3.2.2), else of the Host header. */
+  /** The authority of an absolute target (RFC 9112, section 3.2.2), otherwise the Host header. */
   readonly host: string
   readonly accept: string
-  /** X-Forwarded-For, several joined by commas; empty: none. */
+  /** All X-Forwarded-For values joined by commas, or '' if there are none. */
   readonly forwardedFor: string
-  /** The connection ends after the answer. */
+  /** True if the connection closes after the response. */
   readonly close: boolean
-  /** The client is of HTTP/1.0 and must be told that it does not. */
+  /** True for a persistent HTTP/1.0 connection, whose response needs `Connection: keep-alive`. */
   readonly keepAlive: boolean
-  /** The same for a request whose body is read: the connection may go on after it. */
+  /** Replaces `close` when the body is read. In that case a body does not force the connection to close. */
   readonly closeAfterBody: boolean
-  /** Bytes of the body; -1: it comes in chunks (RFC 9112, 7.1); -3: two parsers could read two bodies. */
+  /**
+   * Body length in bytes. -1 means chunked (RFC 9112, section 7.1), and -3 means ambiguous or unsupported
+   * framing.
+   */
   readonly bodyBytes: number
-  /** All header fields, names in small letters. */
+  /** All header fields, with lowercase names. */
   readonly fields: readonly (readonly [string, string])[]
-  /** It came over TLS. */
+  /** True if the request arrived over TLS. */
   readonly secure?: boolean
 }
 
@@ -40,19 +43,22 @@ const LINE = /^([!#$%&'*+.^_`|~0-9A-Za-z-]+) ([^ ]+) HTTP\/(\d)\.(\d)$/
 const HEADER = /^([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*(.*)$/
 const ABSOLUTE = /^https?:\/\/([^/?#]+)(.*)$/i
 
-/** What `readHead` gives for what is none. */
-export const faultyHead = (fault: number): Head => ({
+/** Returns the head that stands for an invalid request, with the given HTTP status. */
+export const invalidHead = (fault: number): Head => ({
   ...{ fault, method: 'GET', path: '', query: '', host: '', accept: '', forwardedFor: '' },
   ...{ close: true, keepAlive: false, closeAfterBody: true, bodyBytes: 0, fields: [] },
 })
 
-/** The request is not all there yet. */
-export const NOT_YET = -1
-/** It will never be one. */
-export const NO_HTTP = -2
+/** The request head is incomplete. */
+export const INCOMPLETE_HEAD = -1
+/** The input cannot be the start of an HTTP request. */
+export const NOT_HTTP = -2
 const TOO_LONG = -3
 
-/** Where the request at `from` ends, or what else there is. */
+/**
+ * Returns the offset after the head that starts at `from`, or a negative code: INCOMPLETE_HEAD, NOT_HTTP or
+ * TOO_LONG.
+ */
 export function endOfHead(text: string, from: number): number {
   const end = text.indexOf('\r\n\r\n', from)
   if (end >= 0) return end - from > MAX_HEAD_BYTES ? TOO_LONG : end + 4
@@ -60,37 +66,37 @@ export function endOfHead(text: string, from: number): number {
   const feed = text.indexOf('\n', from)
   const first = text.charCodeAt(from) | 0x20
   const letter = (first >= 0x61 && first <= 0x7a) || text.charCodeAt(from) === 13
-  return !letter || (feed >= 0 && text.charCodeAt(feed - 1) !== 13) ? NO_HTTP : NOT_YET
+  return !letter || (feed >= 0 && text.charCodeAt(feed - 1) !== 13) ? NOT_HTTP : INCOMPLETE_HEAD
 }
 
-/** Reads `text` from `from` to `end`, as `endOfHead` gave it. */
+/** Parses the head in text[from..end). `end` comes from `endOfHead`. */
 export function readHead(text: string, from: number, end: number): Head {
   const [first, ...lines] = text.slice(from, end - 4).split('\r\n')
   const [, method, target, major, minor] = LINE.exec(first!) ?? []
-  if (method === undefined || first!.includes('\r') || first!.includes('\n')) return faultyHead(400)
-  if (target!.length > MAX_TARGET_BYTES) return faultyHead(414)
-  if (major !== '1') return faultyHead(505)
+  if (method === undefined || first!.includes('\r') || first!.includes('\n')) return invalidHead(400)
+  if (target!.length > MAX_TARGET_BYTES) return invalidHead(414)
+  if (major !== '1') return invalidHead(505)
   const fields = fieldsOf(lines)
-  if (fields === null) return faultyHead(400)
+  if (fields === null) return invalidHead(400)
   const { hosts, connection, body, forwardedFor, accept, bodyBytes, all } = fields
-  if (hosts.length > 1 || (hosts.length === 0 && minor !== '0')) return faultyHead(400)
+  if (hosts.length > 1 || (hosts.length === 0 && minor !== '0')) return invalidHead(400)
   const absolute = ABSOLUTE.exec(target!)
   const rest = absolute === null ? target! : absolute[2]!
   const local = absolute !== null && !rest.startsWith('/') ? `/${rest}` : rest
-  if (!local.startsWith('/') && method !== 'OPTIONS') return faultyHead(400)
+  if (!local.startsWith('/') && method !== 'OPTIONS') return invalidHead(400)
   const mark = local.indexOf('?')
-  const kept = minor === '0' ? connection.includes('keep-alive') : !connection.includes('close')
+  const persistent = minor === '0' ? connection.includes('keep-alive') : !connection.includes('close')
   return {
     fault: 0,
     method,
-    path: plainPath(mark < 0 ? local : local.slice(0, mark)),
+    path: decodePath(mark < 0 ? local : local.slice(0, mark)),
     query: mark < 0 ? '' : local.slice(mark + 1),
     host: absolute === null ? (hosts[0] ?? '') : absolute[1]!,
     accept,
     forwardedFor,
-    close: body || !kept,
-    keepAlive: minor === '0' && kept && !body,
-    closeAfterBody: minor === '0' || !kept,
+    close: body || !persistent,
+    keepAlive: minor === '0' && persistent && !body,
+    closeAfterBody: minor === '0' || !persistent,
     bodyBytes,
     fields: all,
   }
@@ -106,7 +112,7 @@ type Fields = {
   readonly all: readonly (readonly [string, string])[]
 }
 
-/** Null: a line is no header. */
+/** Parses the header lines. Returns null if one is malformed. */
 function fieldsOf(lines: readonly string[]): Fields | null {
   const hosts: string[] = []
   const connection: string[] = []
@@ -137,7 +143,7 @@ function fieldsOf(lines: readonly string[]): Fields | null {
       case 'content-length':
         if (!/^\d+$/.test(text)) return null
         body ||= Number(text) !== 0
-        // Two lengths, or one and chunks: two parsers could read two bodies.
+        // Two different lengths, or a length with chunked encoding, would allow request smuggling.
         if (bodyBytes !== -2 && bodyBytes !== Number(text)) return null
         bodyBytes = Number(text)
         break
@@ -152,8 +158,11 @@ function fieldsOf(lines: readonly string[]): Fields | null {
   return { hosts, connection, body, ...joined, bodyBytes: bodyBytes === -2 ? 0 : bodyBytes, all }
 }
 
-/** RFC 3986, 6.2.2.2: what need not be encoded means the same when it is. */
-export const plainPath = (path: string): string =>
+/**
+ * Percent-decodes a path. Encoded unreserved characters are equivalent to plain ones (RFC 3986, section
+ * 6.2.2.2).
+ */
+export const decodePath = (path: string): string =>
   path.includes('%')
     ? path.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
     : path

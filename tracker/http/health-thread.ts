@@ -1,73 +1,80 @@
-// The thread that answers probes: /livez and /readyz on a port of their own, whatever the main thread does
-// meanwhile. What they say is asked of the main thread at each probe; what it said last stands in for it
-// while it is busy, and turns bad when it is busy for too long. Refuses: everything that is no probe, and to
-// be filled: beyond its connections the oldest one goes, so that a stranger cannot keep a probe out.
+// Worker thread that serves /livez and /readyz on a separate port, even while the main thread is busy. Each
+// probe requests the status from the main thread. If that does not reply in time, the last known status is
+// used, and after a longer silence the probe fails. At the connection limit the oldest connection is closed,
+// so idle clients cannot lock out a probe.
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
 import { monotonicMs } from '../threads/state.ts'
-import type { HealthNews, HealthOrders, Probe, Probes } from './health.ts'
+import type { HealthMessage, HealthOptions, Probe, Probes } from './health.ts'
 
-/** A probe waits this long for the main thread's word, milliseconds: Kubernetes gives it one second. */
-const ASK_MS = 300
-/** The main thread is asked at least so often, milliseconds. */
-const EVERY_MS = 1000
-/** A main thread that has not answered for so long serves nobody over HTTP, milliseconds. */
+/**
+ * How long a probe waits for the main thread, in milliseconds. The default probe timeout in Kubernetes is one
+ * second.
+ */
+const STATUS_WAIT_MS = 300
+/** Interval at which the main thread is polled even without probes, in milliseconds. */
+const POLL_INTERVAL_MS = 1000
+/**
+ * Readiness fails if the main thread has not replied for this long, because it cannot be serving HTTP. In
+ * milliseconds.
+ */
 const NOT_READY_MS = 10_000
-/** And for so long, it is dead, milliseconds. */
+/** Liveness fails if the main thread has not replied for this long, in milliseconds. */
 const DEAD_MS = 30_000
-/** From the connection to the last byte of its answer, milliseconds. */
+/** Timeout for idle connections and for receiving a request, in milliseconds. */
 const CONNECTION_MS = 2000
-const CONNECTIONS_MOST = 256
+const MAX_CONNECTIONS = 256
 
-const { hosts, port } = workerData as HealthOrders
-let said: Probes = { live: { ok: true, reason: 'alive' }, ready: { ok: false, reason: 'starting' } }
-/** When the question was put that has no answer yet; 0: there is none. */
-let askedMs = 0
+const { hosts, port } = workerData as HealthOptions
+let lastStatus: Probes = { live: { ok: true, reason: 'alive' }, ready: { ok: false, reason: 'starting' } }
+/** Time at which the outstanding status request was sent, or 0 if there is none. */
+let requestedMs = 0
 let waiting: (() => void)[] = []
 
-function ask(): void {
-  if (askedMs !== 0) return
-  askedMs = monotonicMs()
-  tell({ kind: 'ask' })
+function requestStatus(): void {
+  if (requestedMs !== 0) return
+  requestedMs = monotonicMs()
+  post({ kind: 'ask' })
 }
 
-function tell(news: HealthNews): void {
-  parentPort!.postMessage(news)
+function post(message: HealthMessage): void {
+  parentPort!.postMessage(message)
 }
 
 parentPort!.on('message', (probes: Probes) => {
-  said = probes
-  askedMs = 0
+  lastStatus = probes
+  requestedMs = 0
   for (const go of waiting.splice(0)) go()
 })
 
-/** Resolves when the main thread has answered, or has been given its time to. */
-const asked = (): Promise<void> =>
+/** Requests the status and resolves when the main thread replies or the wait times out. */
+const refreshStatus = (): Promise<void> =>
   new Promise((resolve) => {
-    const late = setTimeout(() => {
+    const timer = setTimeout(() => {
       waiting = waiting.filter((go) => go !== done)
       resolve()
-    }, ASK_MS)
+    }, STATUS_WAIT_MS)
     const done = (): void => {
-      clearTimeout(late)
+      clearTimeout(timer)
       resolve()
     }
     waiting.push(done)
-    ask()
+    requestStatus()
   })
 
 function verdict(path: string): Probe {
-  const silent = askedMs === 0 ? 0 : monotonicMs() - askedMs
-  if (silent < (path === '/livez' ? DEAD_MS : NOT_READY_MS)) return path === '/livez' ? said.live : said.ready
-  return { ok: false, reason: `the main thread has not answered for ${Math.round(silent / 1000)} s` }
+  const silentMs = requestedMs === 0 ? 0 : monotonicMs() - requestedMs
+  if (silentMs < (path === '/livez' ? DEAD_MS : NOT_READY_MS))
+    return path === '/livez' ? lastStatus.live : lastStatus.ready
+  return { ok: false, reason: `the main thread has not answered for ${Math.round(silentMs / 1000)} s` }
 }
 
-async function answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+async function handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
   const path = (request.url ?? '').replace(/\?.*$/, '')
   const known = path === '/livez' || path === '/readyz'
-  if (known) await asked()
+  if (known) await refreshStatus()
   const {
     ok,
     reason,
@@ -82,14 +89,14 @@ async function answer(request: IncomingMessage, response: ServerResponse): Promi
 }
 
 const servers: Server[] = []
-/** In the order in which they came. */
+/** Open connections, oldest first. */
 const sockets = new Set<Socket>()
 
 function connected(socket: Socket): void {
   sockets.add(socket)
   socket.setTimeout(CONNECTION_MS, () => socket.destroy())
   socket.once('close', () => sockets.delete(socket))
-  if (sockets.size <= CONNECTIONS_MOST) return
+  if (sockets.size <= MAX_CONNECTIONS) return
   const [oldest] = sockets
   oldest!.destroy()
 }
@@ -99,10 +106,10 @@ async function listen(): Promise<void> {
   for (const host of hosts) {
     const server = createServer(
       { headersTimeout: CONNECTION_MS, requestTimeout: CONNECTION_MS, connectionsCheckingInterval: 500 },
-      (request, response) => void answer(request, response),
+      (request, response) => void handleRequest(request, response),
     )
     server.on('connection', connected)
-    // Who has closed its sending side still reads.
+    // Respond even if the client has closed its sending side.
     Object.assign(server, { httpAllowHalfOpen: true })
     try {
       await new Promise<void>((resolve, reject) => {
@@ -113,14 +120,14 @@ async function listen(): Promise<void> {
       const code = (error as NodeJS.ErrnoException).code ?? 'unknown'
       const familyMissing = host === '::' && hosts.length > 1
       if (familyMissing && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(code)) continue
-      tell({ kind: 'fault', code, host, port: bound })
+      post({ kind: 'fault', code, host, port: bound })
       return
     }
     servers.push(server)
     bound = (server.address() as AddressInfo).port
   }
-  setInterval(ask, EVERY_MS)
-  tell({ kind: 'open', port: bound })
+  setInterval(requestStatus, POLL_INTERVAL_MS)
+  post({ kind: 'open', port: bound })
 }
 
 await listen()

@@ -1,5 +1,5 @@
-// The probes' own port: it answers what the main thread says, while that is busy too, and to strangers'
-// spite.
+// Tests the health port: it reports the main thread's status, even while that thread is busy or idle clients
+// fill the port.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -20,7 +20,7 @@ async function health(t: TestContext): Promise<number> {
   return started.port
 }
 
-test('a probe hears what holds at its moment, with the reason', async (t) => {
+test('reports the current status, with the reason for a failure', async (t) => {
   const port = await health(t)
   const text = async (path: string, method = 'GET') => {
     const { status, body } = await get(port, path, { method })
@@ -37,15 +37,15 @@ test('a probe hears what holds at its moment, with the reason', async (t) => {
   assert.match(await text('/announce'), /^404 /)
 })
 
-test('a probe that closes its sending side gets its answer', async (t) => {
+test('responds to a probe that has closed its sending side', async (t) => {
   const socket = connect({ port: await health(t), host: '127.0.0.1', allowHalfOpen: true })
   socket.end('GET /livez HTTP/1.0\r\n\r\n')
-  const [answer] = (await once(socket, 'data')) as [Buffer]
-  assert.match(answer.toString(), /^HTTP\/1\.1 200 [\s\S]*ok\n$/)
+  const [response] = (await once(socket, 'data')) as [Buffer]
+  assert.match(response.toString(), /^HTTP\/1\.1 200 [\s\S]*ok\n$/)
   socket.destroy()
 })
 
-test('a probe is answered while the main thread is busy with something else', async (t) => {
+test('responds while the main thread is blocked', async (t) => {
   const port = await health(t)
   assert.equal((await get(port, '/livez')).status, 200)
   const done = new Int32Array(new SharedArrayBuffer(4))
@@ -57,13 +57,13 @@ test('a probe is answered while the main thread is busy with something else', as
     })`,
     { eval: true, workerData: { port, done } },
   )
-  // This thread is the main thread: it does nothing at all until somebody else has had an answer.
+  // Block the main thread until the worker has received a response.
   assert.notEqual(Atomics.wait(done, 0, 0, 20_000), 'timed-out')
   assert.equal(done[0], 200)
   await once(client, 'exit')
 })
 
-test('strangers that open connections and say nothing cannot keep a probe out', async (t) => {
+test('idle connections cannot lock out a probe', async (t) => {
   const port = await health(t)
   const idle: Socket[] = []
   for (let n = 0; n < 600; n++) {
@@ -76,7 +76,7 @@ test('strangers that open connections and say nothing cannot keep a probe out', 
   for (const socket of idle) socket.destroy()
 })
 
-test('a taken port is named, with the option that moves it', async (t) => {
+test('the error for a port in use names the port and --health-port', async (t) => {
   const other = createServer().listen(0, '127.0.0.1')
   await once(other, 'listening')
   t.after(() => other.close())

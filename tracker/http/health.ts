@@ -1,39 +1,41 @@
-// The main thread's side of the probes' own port: starts its thread, and tells it how things stand when
-// asked. Refuses: to keep a replica from starting because a port that nobody asked for is taken.
+// Main-thread side of the health port. Starts the health thread and replies to its status requests.
 
 import { Worker } from 'node:worker_threads'
 import { HttpOpenError } from './open-error.ts'
 
-/** `note`: what is wrong all the same. */
+/** The result of a probe. `note` describes a problem that does not fail the probe. */
 export type Probe = { readonly ok: boolean; readonly reason: string; readonly note?: string }
 export type Probes = { readonly live: Probe; readonly ready: Probe }
 
-export type HealthOrders = {
+export type HealthOptions = {
   /** Addresses to listen on. */
   readonly hosts: readonly string[]
-  /** TCP port; 0: any free one, the same on all hosts. */
+  /** TCP port. 0 picks a free port, the same on all hosts. */
   readonly port: number
 }
 
-export type HealthNews =
+export type HealthMessage =
   | { readonly kind: 'open'; readonly port: number }
   | { readonly kind: 'fault'; readonly code: string; readonly host: string; readonly port: number }
   | { readonly kind: 'ask' }
 
 export type Health = {
   readonly port: number
-  /** The thread ended by itself. */
+  /** Resolves if the thread ends unexpectedly. */
   readonly failed: Promise<Error>
   close(): Promise<void>
 }
 
-/** MiB of heap: it answers a few requests a minute. */
+/** Heap limits in MiB. They are small because the thread serves only a few requests per minute. */
 const HEAP = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 32 }
 
-/** Rejects: HttpOpenError. `probes` is asked at each probe, and once a second. */
-export async function startHealth(orders: HealthOrders, probes: () => Probes): Promise<Health> {
+/**
+ * Starts the health thread. `probes` is called for each probe and once per second. Rejects with an
+ * HttpOpenError if the port cannot be opened.
+ */
+export async function startHealth(options: HealthOptions, probes: () => Probes): Promise<Health> {
   const worker = new Worker(new URL('./health-thread.ts', import.meta.url), {
-    workerData: orders,
+    workerData: options,
     name: 'health',
     resourceLimits: HEAP,
   })
@@ -47,10 +49,10 @@ export async function startHealth(orders: HealthOrders, probes: () => Probes): P
     await worker.terminate()
   }
   const opened = new Promise<number>((resolve, reject) => {
-    worker.on('message', (news: HealthNews) => {
-      if (news.kind === 'ask') worker.postMessage(probes())
-      else if (news.kind === 'open') resolve(news.port)
-      else reject(new HttpOpenError(news.code, news.host, news.port, 'health-port'))
+    worker.on('message', (message: HealthMessage) => {
+      if (message.kind === 'ask') worker.postMessage(probes())
+      else if (message.kind === 'open') resolve(message.port)
+      else reject(new HttpOpenError(message.code, message.host, message.port, 'health-port'))
     })
     void ended.then(reject)
   })

@@ -1,9 +1,9 @@
-// What a proxy says in front of a connection: whole, in every piece of it, and damaged.
+// Tests the PROXY protocol parser with complete, truncated and malformed headers.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addressText } from './address.ts'
-import { readIntroduction } from './introduced.ts'
+import { parseProxyPreamble } from './introduced.ts'
 
 const REQUEST = 'GET / HTTP/1.1\r\n'
 const SIGNATURE = '0d0a0d0a000d0a515549540a'
@@ -11,11 +11,11 @@ const v2 = (hex: string): string =>
   Buffer.from(`${SIGNATURE}${hex}`.replaceAll(' ', ''), 'hex').toString('latin1')
 const V6 = '20010db8000000000000000000000001 20010db8000000000000000000000002 1ae1 15b4'
 
-/** In a word, or the client's address and what follows. */
+/** Returns 'partial', 'broken', or the client address followed by the remaining bytes. */
 function read(text: string): string {
-  const said = readIntroduction(Buffer.from(text, 'latin1'))
-  if (typeof said === 'string') return said
-  return `${said.client === null ? 'nobody' : addressText(said.client)}: ${said.rest.toString('latin1')}`
+  const result = parseProxyPreamble(Buffer.from(text, 'latin1'))
+  if (typeof result === 'string') return result
+  return `${result.client === null ? 'nobody' : addressText(result.client)}: ${result.rest.toString('latin1')}`
 }
 
 const GOOD: readonly (readonly [string, string])[] = [
@@ -27,7 +27,7 @@ const GOOD: readonly (readonly [string, string])[] = [
   [v2('20 00 0000'), 'nobody'],
 ]
 
-test('each form of it names the client, and each beginning of it is waited for', () => {
+test('parses v1 and v2 headers and reports every prefix of them as partial', () => {
   for (const [text, client] of GOOD) {
     assert.equal(read(text + REQUEST), `${client}: ${REQUEST}`)
     for (let cut = 1; cut < text.length; cut++) assert.equal(read(text.slice(0, cut)), 'partial')
@@ -36,16 +36,16 @@ test('each form of it names the client, and each beginning of it is waited for',
   assert.equal(read('\r\nGET'), 'nobody: \r\nGET')
 })
 
-test('what cannot be read is broken, and never the beginning of a request', () => {
+test('reports malformed headers as broken instead of treating them as a request', () => {
   const broken = [
     ...['PROXY TCP4 nobody 203.0.113.5 1 2\r\n', 'PROXY\n', 'PROXY \n', `PROXY ${'x'.repeat(120)}`],
-    // Of datagrams, of a command that nobody knows, too long, and too short for its addresses.
+    // A datagram header, an unknown command, an excessive length, and a length too short for the addresses.
     ...[v2('21 12 000c c0000201 cb007105 1ae1 15b4'), v2('22 11 000c c0000201 cb007105 1ae1 15b4')],
     ...[v2('21 11 ffff'), v2('21 11 0004 c0000201')],
   ]
   for (const text of broken) assert.notEqual(read(text).split(':')[0], '192.0.2.1', text)
   assert.deepEqual(
-    broken.map(read).filter((said) => said !== 'broken'),
+    broken.map(read).filter((result) => result !== 'broken'),
     ['nobody: PROXY\n'],
   )
 })

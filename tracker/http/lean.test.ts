@@ -1,5 +1,5 @@
-// Calls that are read and written by hand are answered as ConnectRPC answers them, byte for byte: random
-// requests, valid and not, to two front ends, of which one is made to take the general path.
+// Differential tests: the hand-written RPC fast path must respond exactly as ConnectRPC does. Random valid
+// and invalid requests go to two front ends, one of which is forced onto the slow path.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -15,10 +15,10 @@ import {
 import { DENY } from '../swarm/access.ts'
 import { accessEntry } from '../swarm/entry.ts'
 import { hash, type Setup, setUp, until } from './client.case.ts'
-import { announceInProto, askedIn, scrapeInProto } from './lean.ts'
-import { PlainRequest } from './plain.ts'
+import { parseFastCall, parseProtoAnnounce, parseProtoScrape } from './lean.ts'
+import { FastPathParser } from './plain.ts'
 
-/** A small seeded generator (mulberry32), so that every run asks the same. */
+/** Returns a seeded random number generator (mulberry32), so that every run sends the same requests. */
 function randomOf(seed: number): (below: number) => number {
   let state = seed
   return (below) => {
@@ -29,16 +29,16 @@ function randomOf(seed: number): (below: number) => number {
   }
 }
 
-async function twin(t: TestContext): Promise<Setup> {
+async function setUpFrontEnd(t: TestContext): Promise<Setup> {
   const setup = await setUp(t, { trustedProxies: ['127.0.0.0/8'] })
   setup.replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
-  // Nothing is jittered in an interval of a second.
+  // A one-second interval gets no jitter.
   setup.replica.control.setIntervalSeconds(1)
   return setup
 }
 
-/** Which peers come first is chance. */
-const inOrder = (text: string) =>
+/** Sorts the peers in a JSON response, because their order is random. */
+const sortPeers = (text: string) =>
   text.replace(
     /"peers":\[(.*?)\]/,
     (_, peers: string) =>
@@ -48,8 +48,11 @@ const inOrder = (text: string) =>
         .join(',')}]`,
   )
 
-/** One request after another over a kept connection; again over another where the answer ends it. */
-function asker(port: number) {
+/**
+ * Returns a function that sends requests one at a time over a persistent connection, and reconnects when the
+ * server closes it.
+ */
+function createSender(port: number) {
   let socket: Socket | null = null
   return async (request: string): Promise<string> => {
     if (socket === null) {
@@ -73,7 +76,7 @@ function asker(port: number) {
       mine.destroy()
       socket = null
     }
-    return inOrder(got)
+    return sortPeers(got)
   }
 }
 
@@ -139,7 +142,7 @@ function announceText(random: (below: number) => number, pick: Pick): string {
   const more: [string, unknown][] = [
     ['leftBytes', pick(AMOUNTS)],
     ['event', pick(EVENTS)],
-    // One of several peers would be chance.
+    // With numwant 1, the chosen peer would be random.
     ['numwant', random(2) === 0 ? 50 : pick(WORDS.filter((word) => word !== 1))],
     ['key', pick(WORDS)],
     ['downloadedBytes', pick(AMOUNTS)],
@@ -153,7 +156,7 @@ function announceText(random: (below: number) => number, pick: Pick): string {
   return `{${fields.map(([name, value]) => `${JSON.stringify(name)}:${JSON.stringify(value)}`).join(',')}}`
 }
 
-function spelled(random: (below: number) => number, text: string): string {
+function mutate(random: (below: number) => number, text: string): string {
   const at = random(text.length)
   switch (random(24)) {
     case 0:
@@ -175,17 +178,17 @@ function spelled(random: (below: number) => number, text: string): string {
   }
 }
 
-test('JSON by HTTP/1.1: the same answers, byte for byte, as on the general path', async (t) => {
-  const [lean, general] = [await twin(t), await twin(t)]
-  const [askLean, askGeneral] = [asker(lean.port), asker(general.port)]
+test('JSON over HTTP/1.1: the fast and the slow path give byte-identical responses', async (t) => {
+  const [lean, general] = [await setUpFrontEnd(t), await setUpFrontEnd(t)]
+  const [sendFast, sendSlow] = [createSender(lean.port), createSender(general.port)]
   const random = randomOf(7)
   const pick: Pick = (all) => all[random(all.length)]!
-  const plain = new PlainRequest()
-  let byHand = 0
+  const plain = new FastPathParser()
+  let fastPathCount = 0
   for (let n = 0; n < 4000; n++) {
     const scrape = random(5) === 0
     const hashes = Array.from({ length: random(4) }, () => bytesIn(pick, pick(HASHES)))
-    const body = spelled(random, scrape ? JSON.stringify({ infoHashes: hashes }) : announceText(random, pick))
+    const body = mutate(random, scrape ? JSON.stringify({ infoHashes: hashes }) : announceText(random, pick))
     const from = random(20) === 0 ? pick(['0.1.2.3', '', 'nonsense']) : pick(['8.8.8.8', '2001:db9::1'])
     const close = random(40) === 0 ? 'Connection: close\r\n' : ''
     const type =
@@ -194,15 +197,15 @@ test('JSON by HTTP/1.1: the same answers, byte for byte, as on the general path'
       `POST /skep.tracker.v1.Tracker/${scrape ? 'Scrape' : 'Announce'} HTTP/1.1\r\nHost: t\r\n${close}` +
       `Content-Type: ${type}\r\nX-Forwarded-For: ${from}\r\nContent-Length: ${body.length}\r\n`
     const request = `${head}\r\n${body}`
-    if (plain.readCall(request, 0) && askedIn(request, plain) !== null) byHand++
-    const answers = await Promise.all([
-      askLean(request),
-      askGeneral(`${head}Connect-Timeout-Ms: 60000\r\n\r\n${body}`),
+    if (plain.readCall(request, 0) && parseFastCall(request, plain) !== null) fastPathCount++
+    const responses = await Promise.all([
+      sendFast(request),
+      sendSlow(`${head}Connect-Timeout-Ms: 60000\r\n\r\n${body}`),
     ])
-    assert.equal(answers[0], answers[1], request)
+    assert.equal(responses[0], responses[1], request)
   }
-  // Both sorts were there.
-  assert.ok(byHand > 1000 && byHand < 3500, String(byHand))
+  // The requests exercised both the fast path and its fallback.
+  assert.ok(fastPathCount > 1000 && fastPathCount < 3500, String(fastPathCount))
   assert.equal(lean.front.counters().announces, general.front.counters().announces)
   assert.equal(lean.front.counters().calls, general.front.counters().calls)
   assert.equal(lean.front.counters().callsNow, 0)
@@ -228,7 +231,7 @@ async function byGrpc(
   const bytes = Buffer.concat(chunks)
   if (method !== 'Announce' || bytes.length === 0) return { ...got, body: bytes.toString('hex') }
   const text = toJsonString(AnnounceResponseSchema, fromBinary(AnnounceResponseSchema, bytes.subarray(5)))
-  return { ...got, length: bytes.length, flags: bytes[0], body: inOrder(text) }
+  return { ...got, length: bytes.length, flags: bytes[0], body: sortPeers(text) }
 }
 
 function announceMessage(random: (below: number) => number, pick: Pick): Uint8Array {
@@ -243,7 +246,7 @@ function announceMessage(random: (below: number) => number, pick: Pick): Uint8Ar
       ...{ port: random(4) > 0 ? 7000 + random(6) : pick(words) },
       ...maybe({ leftBytes: pick(amounts) }),
       ...maybe({ event: random(5) }),
-      // One of several peers would be chance.
+      // Avoid a small numwant, for which the chosen peers would be random.
       ...maybe({ numwant: pick(words.slice(2)) }),
       ...maybe({ key: pick(words) }),
       ...maybe({ downloadedBytes: pick(amounts), uploadedBytes: pick(amounts) }),
@@ -251,12 +254,12 @@ function announceMessage(random: (below: number) => number, pick: Pick): Uint8Ar
   )
 }
 
-test('gRPC: the same answers and trailers as on the general path', async (t) => {
-  const [lean, general] = [await twin(t), await twin(t)]
+test('gRPC: the fast and the slow path give the same responses and trailers', async (t) => {
+  const [lean, general] = [await setUpFrontEnd(t), await setUpFrontEnd(t)]
   const sessions = [lean, general].map(({ port }) => connectHttp2(`http://127.0.0.1:${port}`))
   const random = randomOf(8)
   const pick: Pick = (all) => all[random(all.length)]!
-  let byHand = 0
+  let fastPathCount = 0
   for (let n = 0; n < 1500; n++) {
     const scrape = random(5) === 0
     const infoHashes = Array.from({ length: random(4) }, () =>
@@ -268,23 +271,23 @@ test('gRPC: the same answers and trailers as on the general path', async (t) => 
     const body = Buffer.concat([Buffer.from([0, 0, 0, 0, message.length]), message])
     if (random(12) === 0) body[random(body.length)] = random(256)
     const sent = random(20) === 0 ? Buffer.concat([body, pick([body, body.subarray(5)])]) : body
-    if ((scrape ? scrapeInProto(sent) : announceInProto(sent)) !== null) byHand++
+    if ((scrape ? parseProtoScrape(sent) : parseProtoAnnounce(sent)) !== null) fastPathCount++
     const from = pick(['8.8.8.8', '2001:db9::1', '8.8.8.8', '0.1.2.3'])
     const method = scrape ? 'Scrape' : 'Announce'
-    const answers = await Promise.all([
+    const responses = await Promise.all([
       byGrpc(sessions[0]!, method, sent, { 'x-forwarded-for': from }),
       byGrpc(sessions[1]!, method, sent, { 'x-forwarded-for': from, 'grpc-encoding': 'identity' }),
     ])
-    assert.deepEqual(answers[0], answers[1], sent.toString('hex'))
+    assert.deepEqual(responses[0], responses[1], sent.toString('hex'))
   }
-  assert.ok(byHand > 500 && byHand < 1400, String(byHand))
+  assert.ok(fastPathCount > 500 && fastPathCount < 1400, String(fastPathCount))
   assert.equal(lean.front.counters().announces, general.front.counters().announces)
   assert.equal(lean.front.counters().callsNow, 0)
   for (const session of sessions) session.close()
 })
 
-test('clients that leave while their calls wait are let go, and nothing is left of them', async (t) => {
-  const { port, front, replica } = await twin(t)
+test('releases all state when a client disconnects during a pending call', async (t) => {
+  const { port, front, replica } = await setUpFrontEnd(t)
   replica.outcome = null
   const ids = { infoHash: base64(hash(1)), peerId: base64(hash(2)) }
   const body = JSON.stringify({ ...ids, port: 9 })
@@ -319,40 +322,40 @@ test('clients that leave while their calls wait are let go, and nothing is left 
   assert.deepEqual([front.counters().gone, front.counters().callsNow, replica.store.peerCount], [2, 0, 2])
 })
 
-test('a deadline in gRPC ends a call that waits, as on the general path, and is nothing to one that does not', async (t) => {
-  const { port, front, replica } = await twin(t)
+test('a gRPC deadline ends a pending call as on the slow path, and does not affect an immediate response', async (t) => {
+  const { port, front, replica } = await setUpFrontEnd(t)
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const message = [10, 20, ...hash(1), 18, 20, ...hash(2), 24, 9]
   const body = Buffer.from([0, 0, 0, 0, message.length, ...message])
-  const ask = (more: Record<string, string>) =>
+  const send = (more: Record<string, string>) =>
     byGrpc(session, 'Announce', body, { 'x-forwarded-for': '8.8.8.8', ...more })
   replica.outcome = null
-  const late = await ask({ 'grpc-timeout': '20m' })
-  assert.deepEqual(late, await ask({ 'grpc-timeout': '20m', 'grpc-encoding': 'identity' }))
-  assert.match(JSON.stringify(late), /"grpc-status":"4"/)
+  const timedOut = await send({ 'grpc-timeout': '20m' })
+  assert.deepEqual(timedOut, await send({ 'grpc-timeout': '20m', 'grpc-encoding': 'identity' }))
+  assert.match(JSON.stringify(timedOut), /"grpc-status":"4"/)
   replica.outcome = 1
   replica.turn()
   await until(() => front.counters().parkedNow === 0)
-  assert.match(JSON.stringify(await ask({ 'grpc-timeout': '1n' })), /"grpc-status":"0"/)
+  assert.match(JSON.stringify(await send({ 'grpc-timeout': '1n' })), /"grpc-status":"0"/)
   assert.deepEqual([front.counters().callsNow, replica.store.peerCount], [0, 1])
   session.close()
 })
 
-const SAID = [10, 20, ...hash(1), 18, 20, ...hash(2)]
-const OTHERS: readonly (readonly [string, readonly number[]])[] = [
-  ['a key of 33 bits, of which Protocol Buffers drop one', [...SAID, 56, 0x81, 0x80, 0x80, 0x80, 0x10]],
-  ['a field twice', [...SAID, 24, 1, 24, 2]],
-  ['a hash twice', [...SAID, 10, 20, ...hash(3)]],
-  ['a field that nobody knows', [...SAID, 80, 1]],
-  ['a number in four fixed bytes', [...SAID, 29, 1, 0, 0, 0]],
-  ['a number that does not end', [...SAID, 24, 0x80]],
-  ['an amount of 2^49', [...SAID, 32, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 1]],
-  ['no hash', SAID.slice(22)],
-  ['half a hash', SAID.slice(0, -1)],
+const ID_FIELDS = [10, 20, ...hash(1), 18, 20, ...hash(2)]
+const SLOW_PATH_MESSAGES: readonly (readonly [string, readonly number[]])[] = [
+  ['a key of 33 bits, of which Protocol Buffers drop one', [...ID_FIELDS, 56, 0x81, 0x80, 0x80, 0x80, 0x10]],
+  ['a field twice', [...ID_FIELDS, 24, 1, 24, 2]],
+  ['a hash twice', [...ID_FIELDS, 10, 20, ...hash(3)]],
+  ['a field that nobody knows', [...ID_FIELDS, 80, 1]],
+  ['a number in four fixed bytes', [...ID_FIELDS, 29, 1, 0, 0, 0]],
+  ['a number that does not end', [...ID_FIELDS, 24, 0x80]],
+  ['an amount of 2^49', [...ID_FIELDS, 32, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 1]],
+  ['no hash', ID_FIELDS.slice(22)],
+  ['half a hash', ID_FIELDS.slice(0, -1)],
 ]
-for (const [name, message] of OTHERS)
-  test(`a message that is left to the general path: ${name}`, () => {
+for (const [name, message] of SLOW_PATH_MESSAGES)
+  test(`falls back to the slow path for ${name}`, () => {
     const framed = (bytes: readonly number[]) => Buffer.from([0, 0, 0, 0, bytes.length, ...bytes])
-    assert.notEqual(announceInProto(framed([...SAID, 24, 1])), null)
-    assert.equal(announceInProto(framed(message)), null)
+    assert.notEqual(parseProtoAnnounce(framed([...ID_FIELDS, 24, 1])), null)
+    assert.equal(parseProtoAnnounce(framed(message)), null)
   })

@@ -1,23 +1,22 @@
-// The calls that nearly all typed traffic consists of, read and written by hand: an announce or a scrape in
-// ordinary JSON or binary Protocol Buffers (measured: an eighth of what they cost on the general path).
-// Refuses: everything else, valid or not, among it whatever the schema does not allow; calls.ts knows what to
-// answer.
+// Hand-written fast path for the Announce and Scrape RPCs, which make up nearly all gRPC/Connect traffic. It
+// decodes and encodes ordinary JSON and binary protobuf at a measured eighth of the cost of the slow path.
+// Every other request, including any that violates the schema, falls back to calls.ts.
 
 import { formatIPv4, formatIPv6 } from '@skep/wire/ip.ts'
-import type { Shown } from '../credentials/shown.ts'
-import { type Asker, addressText } from './address.ts'
-import type { Form, Why } from './form.ts'
-import type { AnnounceSaid } from './message.ts'
-import type { PlainRequest } from './plain.ts'
+import type { PresentedCredential } from '../credentials/shown.ts'
+import { addressText, type ClientAddress } from './address.ts'
+import type { FailureKind, RequestCodec } from './form.ts'
+import type { RpcAnnounce } from './message.ts'
+import type { FastPathParser } from './plain.ts'
 import type { AnnounceQuery, ScrapeQuery } from './query.ts'
 import type { Counts, Intervals } from './reply.ts'
 import { ANNOUNCE } from './tracker.ts'
 import type { Waiter } from './waiter.ts'
 
-/** Most info_hashes of one scrape, as the schema has it. */
-const MOST_HASHES = 256
+/** Maximum number of info_hashes in one scrape, as in the schema. */
+const MAX_HASHES = 256
 
-type Event = AnnounceSaid['said']['event']
+type Event = RpcAnnounce['said']['event']
 const EVENTS = new Map<unknown, Event>([
   ...(['none', 'started', 'stopped', 'completed'] as const).map((event) => [event, event] as const),
   ['EVENT_UNSPECIFIED', 'none'],
@@ -25,20 +24,20 @@ const EVENTS = new Map<unknown, Event>([
   ['EVENT_STOPPED', 'stopped'],
   ['EVENT_COMPLETED', 'completed'],
 ])
-const BY_NUMBER: readonly Event[] = ['none', 'started', 'stopped', 'completed']
+const EVENTS_BY_NUMBER: readonly Event[] = ['none', 'started', 'stopped', 'completed']
 
-/** What is asked: one of both. */
-export type Asked = {
-  readonly announce: AnnounceSaid | null
+/** A parsed request: either `announce` or `hashes` is set. */
+export type FastCallRequest = {
+  readonly announce: RpcAnnounce | null
   readonly hashes: readonly Uint8Array[]
-  /** '': none. */
+  /** The passkey, or '' if there is none. */
   readonly ticket: string
 }
 
-/** What may be a ticket. */
-const TICKET = /^[\w-]{0,64}$/
+/** Matches strings that could be a passkey. */
+const PASSKEY_PATTERN = /^[\w-]{0,64}$/
 
-/** 20 bytes in 40 hex digits, or in base64 as encoders write it. */
+/** Matches 20 bytes as 40 hex digits. BASE64 matches their canonical base64 form. */
 const HEX = /^[0-9a-fA-F]{40}$/
 const BASE64 = /^[A-Za-z0-9+/]{26}[AEIMQUYcgkosw048]=$/
 
@@ -48,10 +47,10 @@ function bytesOf(value: unknown): Uint8Array | null {
   return value.length === 28 && BASE64.test(value) ? Buffer.from(value, 'base64') : null
 }
 
-const isWord = (value: unknown): value is number =>
+const isUint32 = (value: unknown): value is number =>
   typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= 0xffffffff
 
-/** A 64-bit number, written as text or as a number; null: in no ordinary way. */
+/** Parses a uint64 given as a JSON string or number. Returns null for any unusual notation. */
 function amountOf(value: unknown): bigint | null {
   if (value === '0' || value === 0) return 0n
   const ordinary =
@@ -61,8 +60,11 @@ function amountOf(value: unknown): bigint | null {
   return ordinary ? BigInt(value as string) : null
 }
 
-/** Of an object without escapes: as many quotes as its keys and texts need, so that no key is there twice. */
-function parsed(text: string): { readonly [key: string]: unknown } | null {
+/**
+ * Parses an ASCII JSON object without escapes, or returns null. Counting the quotes detects duplicate keys,
+ * which JSON.parse would hide.
+ */
+function parseSimpleObject(text: string): { readonly [key: string]: unknown } | null {
   let quotes = 0
   for (let i = 0; i < text.length; i++) {
     const code = text.charCodeAt(i)
@@ -84,15 +86,21 @@ function parsed(text: string): { readonly [key: string]: unknown } | null {
   return quotes === 0 ? (value as { [key: string]: unknown }) : null
 }
 
-/** Of a call that `plain` has found; null: it is for the service to answer. */
-export function askedIn(text: string, { kind, queryFrom, queryEnd }: PlainRequest): Asked | null {
+/**
+ * Parses the body of an RPC that the fast-path HTTP parser recognized. Returns null if the slow path must
+ * handle it.
+ */
+export function parseFastCall(
+  text: string,
+  { kind, queryFrom, queryEnd }: FastPathParser,
+): FastCallRequest | null {
   const body = text.slice(queryFrom, queryEnd)
-  return kind === ANNOUNCE ? announceInJson(body) : scrapeInJson(body)
+  return kind === ANNOUNCE ? parseJsonAnnounce(body) : parseJsonScrape(body)
 }
 
-/** Null: left to the general path. */
-function announceInJson(text: string): Asked | null {
-  const fields = parsed(text)
+/** Returns null if the slow path must handle the request. */
+function parseJsonAnnounce(text: string): FastCallRequest | null {
+  const fields = parseSimpleObject(text)
   if (fields === null) return null
   let infoHash: Uint8Array | null = null
   let peerId: Uint8Array | null = null
@@ -109,13 +117,13 @@ function announceInJson(text: string): Asked | null {
     if (name === 'infoHash') infoHash = bytesOf(value)
     else if (name === 'peerId') peerId = bytesOf(value)
     else if (name === 'event') event = EVENTS.get(value)
-    else if (name === 'ticket' && typeof value === 'string' && TICKET.test(value)) ticket = value
+    else if (name === 'ticket' && typeof value === 'string' && PASSKEY_PATTERN.test(value)) ticket = value
     else if (name === 'leftBytes') {
       left = amountOf(value)
       if (left === null) return null
     } else if (name === 'downloadedBytes') downloaded = amountOf(value)
     else if (name === 'uploadedBytes') uploaded = amountOf(value)
-    else if (!isWord(value)) return null
+    else if (!isUint32(value)) return null
     else if (name === 'port') port = value
     else if (name === 'numwant') numwant = value
     else if (name === 'key') key = value
@@ -127,12 +135,12 @@ function announceInJson(text: string): Asked | null {
   return { announce: { infoHash, peerId, said }, hashes: [], ticket }
 }
 
-function scrapeInJson(text: string): Asked | null {
-  const fields = parsed(text)
+function parseJsonScrape(text: string): FastCallRequest | null {
+  const fields = parseSimpleObject(text)
   const { infoHashes: list, ticket = '', ...others } = fields ?? {}
   if (!Array.isArray(list) || Object.keys(others).length > 0) return null
-  if (typeof ticket !== 'string' || !TICKET.test(ticket)) return null
-  if (list.length === 0 || list.length > MOST_HASHES) return null
+  if (typeof ticket !== 'string' || !PASSKEY_PATTERN.test(ticket)) return null
+  if (list.length === 0 || list.length > MAX_HASHES) return null
   const hashes: Uint8Array[] = []
   for (const each of list) {
     const bytes = bytesOf(each)
@@ -142,11 +150,13 @@ function scrapeInJson(text: string): Asked | null {
   return { announce: null, hashes, ticket }
 }
 
-/** A message of gRPC with its five bytes of length. */
-const wholeMessage = (body: Buffer): boolean =>
+/** True if `body` is exactly one uncompressed gRPC message with its 5-byte prefix. */
+const isSingleMessage = (body: Buffer): boolean =>
   body.length >= 5 && body[0] === 0 && body.readUInt32BE(1) === body.length - 5
 
-/** After `varint`: where it ends; -1: it is longer than is ordinary, or does not end. */
+/**
+ * Set by `varint` to the offset after the value, or to -1 if the value is truncated or longer than 7 bytes.
+ */
 let varintEnd = 0
 function varint(body: Buffer, from: number): number {
   let value = 0
@@ -162,11 +172,11 @@ function varint(body: Buffer, from: number): number {
   return 0
 }
 
-/** Field numbers of AnnounceRequest that are numbers; 32 bits but for the amounts. */
+/** Field numbers of the 64-bit fields of AnnounceRequest. Its other numeric fields have 32 bits. */
 const AMOUNTS = [4, 8, 9]
 
-export function announceInProto(body: Buffer): Asked | null {
-  if (!wholeMessage(body)) return null
+export function parseProtoAnnounce(body: Buffer): FastCallRequest | null {
+  if (!isSingleMessage(body)) return null
   const numbers: (number | undefined)[] = []
   let infoHash: Uint8Array | null = null
   let peerId: Uint8Array | null = null
@@ -175,7 +185,7 @@ export function announceInProto(body: Buffer): Asked | null {
     const tag = body[at]!
     const field = tag >> 3
     if (tag === 82 && ticket === '') {
-      ticket = ticketIn(body, at + 1)
+      ticket = readPasskey(body, at + 1)
       if (ticket === '') return null
       at += 2 + ticket.length
       continue
@@ -199,39 +209,43 @@ export function announceInProto(body: Buffer): Asked | null {
   if (infoHash === null || peerId === null || port > 65535 || event > 3) return null
   const amounts = { downloaded: BigInt(downloaded), uploaded: BigInt(uploaded) }
   const said = { ...amounts, port, key, numwant, left: left === undefined ? null : BigInt(left) }
-  return { announce: { infoHash, peerId, said: { ...said, event: BY_NUMBER[event]! } }, hashes: [], ticket }
+  return {
+    announce: { infoHash, peerId, said: { ...said, event: EVENTS_BY_NUMBER[event]! } },
+    hashes: [],
+    ticket,
+  }
 }
 
-/** The text whose length is at `at`; '': it is no ticket. */
-function ticketIn(body: Buffer, at: number): string {
+/** Reads the string whose length byte is at `at`. Returns '' if it cannot be a passkey. */
+function readPasskey(body: Buffer, at: number): string {
   const end = at + 1 + body[at]!
   const text = end > body.length ? '' : body.toString('latin1', at + 1, end)
-  return TICKET.test(text) ? text : ''
+  return PASSKEY_PATTERN.test(text) ? text : ''
 }
 
-export function scrapeInProto(body: Buffer): Asked | null {
-  if (!wholeMessage(body)) return null
+export function parseProtoScrape(body: Buffer): FastCallRequest | null {
+  if (!isSingleMessage(body)) return null
   const hashes: Uint8Array[] = []
   let at = 5
   for (; body[at] === 10; at += 22) {
-    if (body[at + 1] !== 20 || at + 22 > body.length || hashes.length === MOST_HASHES) return null
+    if (body[at + 1] !== 20 || at + 22 > body.length || hashes.length === MAX_HASHES) return null
     hashes.push(body.subarray(at + 2, at + 22))
   }
-  const ticket = body[at] === 18 && at + 1 < body.length ? ticketIn(body, at + 1) : ''
+  const ticket = body[at] === 18 && at + 1 < body.length ? readPasskey(body, at + 1) : ''
   if (ticket !== '') at += 2 + ticket.length
   return at === body.length && hashes.length > 0 ? { announce: null, hashes, ticket } : null
 }
 
-/** Who is asking and how an answer is written. */
-abstract class LeanCall implements Form, Waiter {
+/** Base class of fast-path RPCs. It holds the request and the client, and subclasses encode the response. */
+abstract class FastCall implements RequestCodec, Waiter {
   readonly form = this
-  protected readonly asked: Asked
+  protected readonly asked: FastCallRequest
   private readonly client: { readonly gone: boolean }
   private readonly done: () => void
 
-  /** `done`: a parked call is answered. */
-  constructor(asked: Asked, client: { readonly gone: boolean }, done: () => void) {
-    this.asked = asked
+  /** `done` is called when a deferred response is ready. */
+  constructor(request: FastCallRequest, client: { readonly gone: boolean }, done: () => void) {
+    this.asked = request
     this.client = client
     this.done = done
   }
@@ -253,25 +267,25 @@ abstract class LeanCall implements Form, Waiter {
     query.fill(this.asked.hashes)
   }
 
-  show(shown: Shown): void {
+  show(credential: PresentedCredential): void {
     const { ticket } = this.asked
-    if (ticket !== '') shown.ticketIn(ticket, 0, ticket.length)
+    if (ticket !== '') credential.ticketIn(ticket, 0, ticket.length)
   }
 
   abstract announced(
     counts: Counts,
     intervals: Intervals,
-    asker: Asker,
+    clientAddress: ClientAddress,
     peers: Uint8Array,
     count4: number,
     count6: number,
   ): void
   abstract scraped(counts: readonly Counts[]): void
-  abstract failed(why: Why, reason: string): void
+  abstract failed(why: FailureKind, reason: string): void
 }
 
-/** As HTTP status and name of a code of Connect, and as number of one of gRPC. */
-const CODES: { readonly [why in Why]: { status: number; name: string; number: number } } = {
+/** For each failure: the HTTP status, the Connect code name and the gRPC status number. */
+const CODES: { readonly [why in FailureKind]: { status: number; name: string; number: number } } = {
   invalid: { status: 400, name: 'invalid_argument', number: 3 },
   unauthenticated: { status: 401, name: 'unauthenticated', number: 16 },
   forbidden: { status: 403, name: 'permission_denied', number: 7 },
@@ -280,14 +294,14 @@ const CODES: { readonly [why in Why]: { status: number; name: string; number: nu
   unknown: { status: 504, name: 'deadline_exceeded', number: 4 },
 }
 
-export class JsonCall extends LeanCall {
+export class JsonCall extends FastCall {
   status = 200
   body = ''
 
   announced(
     { seeders, leechers, completed }: Counts,
     { interval, min }: Intervals,
-    asker: Asker,
+    clientAddress: ClientAddress,
     bytes: Uint8Array,
     count4: number,
     count6: number,
@@ -303,7 +317,7 @@ export class JsonCall extends LeanCall {
     this.status = 200
     this.body =
       `{"peers":[${peers}],"seeders":${seeders},"leechers":${leechers},"completed":${completed >>> 0},` +
-      `"intervalSeconds":${interval},"minIntervalSeconds":${min},"externalAddress":"${addressText(asker)}"}`
+      `"intervalSeconds":${interval},"minIntervalSeconds":${min},"externalAddress":"${addressText(clientAddress)}"}`
   }
 
   scraped(counts: readonly Counts[]): void {
@@ -317,14 +331,16 @@ export class JsonCall extends LeanCall {
     this.body = `{"swarms":[${swarms.join(',')}]}`
   }
 
-  failed(why: Why, message: string): void {
+  failed(why: FailureKind, message: string): void {
     const { status, name } = CODES[why]
     this.status = status
     this.body = JSON.stringify({ code: name, message })
   }
 }
 
-/** Where messages are written before their length is known: 1000 peers of at most 60 bytes, and the rest. */
+/**
+ * Buffer for encoding messages of unknown length. It fits 1,000 peers of up to 60 bytes and the other fields.
+ */
 const scratch = Buffer.alloc(64 * 1024)
 
 function put(at: number, tag: number, value: number): number {
@@ -347,15 +363,15 @@ function putText(at: number, tag: number, text: string): number {
   return at + 2 + scratch.write(text, at + 2, 'latin1')
 }
 
-export class ProtoCall extends LeanCall {
-  /** With its five bytes of length; nothing for an error. */
+export class ProtoCall extends FastCall {
+  /** The response message with its 5-byte gRPC prefix. Empty on error. */
   body = Buffer.alloc(0)
   trailer: { readonly [name: string]: string } = {}
 
   announced(
     { seeders, leechers, completed }: Counts,
     { interval, min }: Intervals,
-    asker: Asker,
+    clientAddress: ClientAddress,
     bytes: Uint8Array,
     count4: number,
     count6: number,
@@ -371,7 +387,7 @@ export class ProtoCall extends LeanCall {
       o = end
     }
     o = put(put(put(o, 16, seeders), 24, leechers), 32, completed >>> 0)
-    this.written(putText(put(put(o, 40, interval), 48, min), 58, addressText(asker)))
+    this.written(putText(put(put(o, 40, interval), 48, min), 58, addressText(clientAddress)))
   }
 
   scraped(counts: readonly Counts[]): void {
@@ -393,7 +409,7 @@ export class ProtoCall extends LeanCall {
     this.trailer = { 'grpc-status': '0' }
   }
 
-  failed(why: Why, reason: string): void {
+  failed(why: FailureKind, reason: string): void {
     this.body = Buffer.alloc(0)
     this.trailer = { 'grpc-status': String(CODES[why].number), 'grpc-message': encodeURIComponent(reason) }
   }

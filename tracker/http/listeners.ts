@@ -1,23 +1,23 @@
-// The listening sockets of the HTTP port: opened, closed while no more connections may come, opened again.
-// Refuses: to look at a connection. A connect that is refused sends a client to its next tracker at once; one
-// that is accepted and then reset keeps some of them here for many minutes.
+// Manages the listening sockets of the HTTP port. They are closed at the connection limit and reopened later.
+// A refused connection makes a client try its next tracker at once, whereas some clients stall for many
+// minutes after an accepted connection is reset.
 
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
 import { HttpOpenError } from './open-error.ts'
 
-/** Connections that may wait to be accepted: so many more than the most may be open for a moment. */
+/** Listen backlog. The connection limit can briefly be exceeded by this many connections. */
 const BACKLOG = 1024
-/** Bytes of answers that Node keeps for a client before it is made to wait. */
+/** Number of response bytes that Node buffers for a client before backpressure applies. */
 export const UNSENT_BYTES = 4096
 
 export class Listeners {
-  /** The hosts really listened on: an address family that the machine lacks is left out. */
+  /** The hosts actually listened on. An address family that the machine lacks is skipped. */
   readonly hosts: string[] = []
   port: number
   private readonly wanted: readonly string[]
   private readonly connected: (socket: Socket) => void
   private readonly servers: Server[] = []
-  /** Connects are refused. */
+  /** True while the sockets are closed and connections are refused. */
   suspended = false
   private reopening = false
 
@@ -27,7 +27,7 @@ export class Listeners {
     this.connected = connected
   }
 
-  /** Rejects: HttpOpenError. `failed` hears of a socket that fails later. */
+  /** Starts listening. Rejects with an HttpOpenError. `failed` is called if a socket fails later. */
   async open(failed: (error: Error) => void): Promise<void> {
     for (const host of this.wanted) {
       const server = createServer(
@@ -61,7 +61,7 @@ export class Listeners {
     })
   }
 
-  /** Connects are refused from now on. False: they were already. */
+  /** Starts refusing connections. Returns false if already suspended. */
   suspend(): boolean {
     if (this.suspended) return false
     this.suspended = true
@@ -70,8 +70,8 @@ export class Listeners {
   }
 
   /**
-   * Connections are taken again. False: they are already, or another program has taken the port meanwhile: to
-   * be tried again.
+   * Accepts connections again. Returns false if there was nothing to resume, or if another program has taken
+   * the port, in which case the caller should retry.
    */
   async resume(): Promise<boolean> {
     if (!this.suspended || this.reopening) return false
@@ -81,7 +81,7 @@ export class Listeners {
         if (!server.listening) await this.listen(server, this.hosts[i]!)
       this.suspended = false
     } catch {
-      // It stays suspended.
+      // Stay suspended.
     }
     this.reopening = false
     return !this.suspended

@@ -1,11 +1,11 @@
-// A Raft of one without a log, for the front end's tests and its bench: takes the changes of one front end
-// from its rings and applies them to a real table in the same thread, or deals out the other outcomes.
-// Refuses: to be durable.
+// An in-memory, single-node stand-in for a replica, used by front end tests and benchmarks. It takes one
+// front end's changes from its rings and applies them to a real swarm table on the same thread, or reports a
+// configured failure instead.
 
 import { Apply } from '../swarm/apply.ts'
-import { BatchWriter, batchEntry, birthEntry } from '../swarm/entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../swarm/entry.ts'
 import { allocate, limitsFor, type StoreBuffers } from '../swarm/layout.ts'
-import { LEVEL } from '../swarm/level.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/level.ts'
 import { PUBLICATIONS_FROM } from '../swarm/publications.ts'
 import { DEFAULT_SETTINGS, type Settings } from '../swarm/settings.ts'
 import { Store } from '../swarm/store.ts'
@@ -20,9 +20,9 @@ export type LocalReplicaOptions = {
   readonly memoryBytes?: number
   readonly details?: boolean
   readonly settings?: Partial<Settings>
-  /** Changes that may be parked at once, a power of two. */
+  /** Maximum number of changes awaiting commit. Must be a power of two. */
   readonly slots?: number
-  /** Of the cluster. */
+  /** The cluster version. */
   readonly level?: number
 }
 
@@ -32,10 +32,10 @@ export class LocalReplica {
   readonly controlBuffer = controlBuffer()
   readonly control = new Control(this.controlBuffer)
   readonly producer: ProducerBuffers
-  /** What becomes of the changes taken from now on; null: they are held. */
+  /** The outcome reported for changes from now on. Null leaves them pending. */
   outcome: Outcome | null = APPLIED
   private readonly changes: ChangeRing
-  private readonly touches: WordRing
+  private readonly refreshes: WordRing
   private readonly outcomes: OutcomeRing
   private readonly log: Apply
   private readonly writer = new BatchWriter(1 << 20)
@@ -43,7 +43,7 @@ export class LocalReplica {
   private batch = 0
   private timeMs = 1000
   private running = true
-  /** Resolved when the loop has ended. */
+  /** Resolves when the loop has ended. */
   private readonly ended: Promise<void>
 
   constructor(options: LocalReplicaOptions = {}) {
@@ -52,18 +52,18 @@ export class LocalReplica {
     this.store = new Store(this.buffers)
     this.producer = producerBuffers(options.slots ?? 1024, 4096)
     this.changes = new ChangeRing(this.producer.changes)
-    this.touches = new WordRing(this.producer.touches)
+    this.refreshes = new WordRing(this.producer.touches)
     this.outcomes = new OutcomeRing(this.producer.outcomes)
     this.log = new Apply(this.store, { part: () => {}, batch: () => {} })
     this.propose(
-      birthEntry({
+      bootstrapEntry({
         clusterId: '00112233445566778899aabbccddeeff',
         hashSeed: 12345,
         idKey: [1, 2],
         limits,
         settings: { ...DEFAULT_SETTINGS, ...options.settings },
         ...(options.level === 1 ? {} : { hashKey: [1, 2, 3, 4] as const }),
-        level: options.level ?? LEVEL,
+        level: options.level ?? MAX_CLUSTER_VERSION,
       }),
     )
     this.control.setIntervalSeconds(1800)
@@ -72,7 +72,7 @@ export class LocalReplica {
     this.ended = this.run()
   }
 
-  /** As the order of the replica thread (replica-thread/orders.ts). */
+  /** Mimics the replica thread's publish command (replica-thread/orders.ts). */
   readonly publish = async (record: Int32Array): Promise<'applied' | 'refused' | 'unknown' | 'early'> => {
     if (this.store.level < PUBLICATIONS_FROM) return 'early'
     if (this.outcome === REFUSED) return 'refused'
@@ -87,7 +87,7 @@ export class LocalReplica {
     this.log.apply(entry)
   }
 
-  /** Lets cluster time pass, in entries of at most 2 s. */
+  /** Advances cluster time, in entries of at most 2 s each. */
   pass(ms: number): void {
     for (let left = ms; left > 0; left -= 2000) {
       this.timeMs += Math.min(left, 2000)
@@ -95,13 +95,13 @@ export class LocalReplica {
     }
   }
 
-  /** Takes what lies in the rings, once. */
+  /** Drains the rings once. */
   turn(): void {
-    const touches = this.touches.drain(this.words, 0, this.words.length)
+    const refreshes = this.refreshes.drain(this.words, 0, this.words.length)
     const count = this.outcome === null ? 0 : this.changes.available()
-    if (touches + count === 0) return
+    if (refreshes + count === 0) return
     this.writer.begin(MEMBER, 1, ++this.batch)
-    if (touches > 0) this.writer.addTouches(0, this.words, touches)
+    if (refreshes > 0) this.writer.addTouches(0, this.words, refreshes)
     const first = this.changes.head
     const taken = this.outcome === APPLIED ? this.writer.addChanges(0, this.changes, first, count) : count
     this.propose(batchEntry(++this.timeMs, [this.writer.bytes()]))

@@ -1,5 +1,5 @@
-// An announce or a scrape asked and answered by messages of the typed service: the codes of its outcomes, and
-// who waits for them. Refuses: protocols and HTTP (calls.ts).
+// Adapts the Announce and Scrape RPC messages to the tracker, and maps failures to Connect error codes.
+// calls.ts connects it to the service.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
@@ -9,16 +9,19 @@ import type {
   PublicationSchema,
   ScrapeResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import type { Shown, SignedCall } from '../credentials/shown.ts'
+import type { PresentedCredential, SignedCall } from '../credentials/shown.ts'
 import type { Publication } from '../swarm/publications.ts'
-import { type Asker, addressText } from './address.ts'
-import type { Form, Why } from './form.ts'
+import { addressText, type ClientAddress } from './address.ts'
+import type { FailureKind, RequestCodec } from './form.ts'
 import type { AnnounceQuery, ScrapeQuery } from './query.ts'
 import type { Counts, Intervals } from './reply.ts'
 import type { Waiter } from './waiter.ts'
 
-/** The same codes as the control API's: what is refused may be tried again, what is unknown be looked for. */
-const CODES: { readonly [why in Why]: Code } = {
+/**
+ * The same codes as in the control API. After Unavailable a client can retry. After DeadlineExceeded it
+ * should check whether the change took effect.
+ */
+const CODES: { readonly [why in FailureKind]: Code } = {
   invalid: Code.InvalidArgument,
   unauthenticated: Code.Unauthenticated,
   forbidden: Code.PermissionDenied,
@@ -27,24 +30,24 @@ const CODES: { readonly [why in Why]: Code } = {
   unknown: Code.DeadlineExceeded,
 }
 
-export type AnnounceSaid = {
+export type RpcAnnounce = {
   readonly infoHash: Uint8Array
   readonly peerId: Uint8Array
   readonly said: Parameters<AnnounceQuery['fill']>[2]
 }
-/** What the caller shows to be let in. */
+/** The credential that an RPC caller presents. */
 export type Credential = {
-  /** '': none. */
+  /** The passkey, or '' if there is none. */
   readonly ticket: string
   readonly signed: SignedCall | null
 }
 export type AnnounceMessage = MessageInitShape<typeof AnnounceResponseSchema>
 type ScrapeMessage = MessageInitShape<typeof ScrapeResponseSchema>
 
-export class MessageForm implements Form, Waiter {
+export class MessageCodec implements RequestCodec, Waiter {
   gone = false
   readonly form = this
-  private readonly said: AnnounceSaid | null
+  private readonly said: RpcAnnounce | null
   private readonly infoHashes: readonly Uint8Array<ArrayBuffer>[]
   private readonly credential: Credential
   private announceMessage: AnnounceMessage = {}
@@ -52,9 +55,9 @@ export class MessageForm implements Form, Waiter {
   private failure: ConnectError | null = null
   private done: () => void = () => {}
 
-  /** One of both: an announce, or hashes to scrape. */
+  /** Pass either an announce or the info_hashes to scrape. */
   constructor(
-    said: AnnounceSaid | null,
+    said: RpcAnnounce | null,
     infoHashes: readonly Uint8Array<ArrayBuffer>[],
     credential: Credential,
   ) {
@@ -63,7 +66,7 @@ export class MessageForm implements Form, Waiter {
     this.infoHashes = infoHashes
   }
 
-  /** `done` is called when a parked request is answered. */
+  /** Registers the callback for a deferred response. */
   begin(done: () => void): void {
     this.done = done
   }
@@ -81,16 +84,16 @@ export class MessageForm implements Form, Waiter {
     query.fill(this.infoHashes)
   }
 
-  show(shown: Shown): void {
+  show(presented: PresentedCredential): void {
     const { ticket, signed } = this.credential
-    if (signed !== null) shown.signedCall(signed)
-    else if (ticket !== '') shown.ticketIn(ticket, 0, ticket.length)
+    if (signed !== null) presented.signedCall(signed)
+    else if (ticket !== '') presented.ticketIn(ticket, 0, ticket.length)
   }
 
   announced(
     { seeders, leechers, completed }: Counts,
     { interval, min }: Intervals,
-    asker: Asker,
+    client: ClientAddress,
     bytes: Uint8Array,
     count4: number,
     count6: number,
@@ -104,7 +107,7 @@ export class MessageForm implements Form, Waiter {
     }
     const counts = { seeders, leechers, completed: completed >>> 0 }
     const intervals = { intervalSeconds: interval, minIntervalSeconds: min }
-    this.announceMessage = { peers, ...counts, ...intervals, externalAddress: addressText(asker) }
+    this.announceMessage = { peers, ...counts, ...intervals, externalAddress: addressText(client) }
   }
 
   scraped(counts: readonly Counts[]): void {
@@ -115,11 +118,11 @@ export class MessageForm implements Form, Waiter {
     }
   }
 
-  failed(why: Why, reason: string): void {
+  failed(why: FailureKind, reason: string): void {
     this.failure = new ConnectError(reason, CODES[why])
   }
 
-  /** The answer of an announce; throws the error that it came to. */
+  /** Returns the announce response, or throws the ConnectError that the request failed with. */
   announce(): AnnounceMessage {
     if (this.failure !== null) throw this.failure
     return this.announceMessage
@@ -131,11 +134,11 @@ export class MessageForm implements Form, Waiter {
   }
 }
 
-/** `nowMs`: cluster time. */
+/** Converts a publication to its protobuf message. `nowMs` is cluster time. */
 export const publicationMessage = (
-  { publishedSeconds, name, sizeBytes, pieceLengthBytes, filesCount, private: only }: Publication,
+  { publishedSeconds, name, sizeBytes, pieceLengthBytes, filesCount, private: isPrivate }: Publication,
   nowMs: number,
 ): MessageInitShape<typeof PublicationSchema> => ({
-  ...{ name, sizeBytes, pieceLengthBytes, filesCount, private: only },
+  ...{ name, sizeBytes, pieceLengthBytes, filesCount, private: isPrivate },
   ageSeconds: BigInt(Math.max(0, Math.floor(nowMs / 1000) - publishedSeconds)),
 })

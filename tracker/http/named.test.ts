@@ -1,10 +1,10 @@
-// Names are strangers' text: they steer no terminal, fill no memory, and do not stay.
+// Peer names are untrusted input. Tests that they are sanitized, bounded in number and expire.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NamedPeers } from './named.ts'
 
-test('names are plain, told once each, few, and forgotten', () => {
+test('sanitizes, deduplicates, limits and expires peer names', () => {
   const named = new NamedPeers()
   for (const atMs of [0, 1000]) named.note('attic\n\u001bpi', '192.0.2.1', atMs)
   assert.deepEqual(named.list(3000), [{ name: 'attic pi', address: '192.0.2.1', ageSeconds: 2 }])

@@ -1,32 +1,32 @@
-// Peers that have told this replica their names in typed announces, for an admin who asks (`skep ctl top`).
-// Refuses: to believe a name or to decide by it; to replicate it, which would cost 63 bytes for each peer.
+// Remembers the names that peers send in RPC announces, for `skep ctl top`. The names are untrusted and
+// informational only. They stay local to this replica, because replicating them would cost 63 bytes per peer.
 
 import { publishedName } from '@skep/wire/published-name.ts'
 
-/** Those that have been silent longest make room. */
-const NAMED_MOST = 256
-/** A name is forgotten unless it is told again within this, milliseconds. */
-const KEPT_MS = 30 * 60_000
+/** Maximum number of names. The least recently seen one is evicted first. */
+const MAX_NAMES = 256
+/** A name expires unless it is announced again within this time, in milliseconds. */
+const NAME_TTL_MS = 30 * 60_000
 
 export type NamedPeer = { readonly name: string; readonly address: string; readonly ageSeconds: number }
 
 export class NamedPeers {
-  /** Oldest first. */
-  private readonly told = new Map<string, { name: string; address: string; atMs: number }>()
+  /** Ordered oldest first. */
+  private readonly entries = new Map<string, { name: string; address: string; atMs: number }>()
 
-  /** `said`: a stranger's text. */
-  note(said: string, address: string, nowMs: number): void {
-    const name = publishedName(said)
+  /** Records a peer's name. `rawName` is untrusted and is sanitized here. */
+  note(rawName: string, address: string, nowMs: number): void {
+    const name = publishedName(rawName)
     const key = `${address} ${name}`
-    this.told.delete(key)
-    this.told.set(key, { name, address, atMs: nowMs })
-    if (this.told.size > NAMED_MOST) this.told.delete(this.told.keys().next().value!)
+    this.entries.delete(key)
+    this.entries.set(key, { name, address, atMs: nowMs })
+    if (this.entries.size > MAX_NAMES) this.entries.delete(this.entries.keys().next().value!)
   }
 
-  /** Newest first. */
+  /** Returns the unexpired names, newest first. */
   list(nowMs: number): NamedPeer[] {
-    return [...this.told.values()]
-      .filter(({ atMs }) => nowMs - atMs < KEPT_MS)
+    return [...this.entries.values()]
+      .filter(({ atMs }) => nowMs - atMs < NAME_TTL_MS)
       .map(({ name, address, atMs }) => ({ name, address, ageSeconds: Math.floor((nowMs - atMs) / 1000) }))
       .reverse()
   }

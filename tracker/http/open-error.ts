@@ -1,7 +1,7 @@
-// A TCP port of HTTP that could not be had, as a sentence with the option that moves it.
-// Refuses: guessing at causes that errno does not name.
+// Error for an HTTP or health port that cannot be opened. Where it helps, the message names the flag that
+// changes the port.
 
-/** `code` is errno's name. */
+/** `code` is the errno name, such as EADDRINUSE. */
 export class HttpOpenError extends Error {
   override name = 'HttpOpenError'
   readonly code: string

@@ -1,71 +1,82 @@
-// What a connection has around it: who answers, whose turn it is, what all connections share.
-// Refuses: to know which version of HTTP a connection speaks.
+// The interface between a connection and the HTTP server that owns it: request handlers, scheduling and
+// shared limits. It is the same for HTTP/1.1 and HTTP/2.
 
 import type { Socket } from 'node:net'
-import type { Asker, TrustedNetworks } from './address.ts'
+import type { ClientAddress, TrustedNetworks } from './address.ts'
 import type { Connection } from './connection.ts'
 import type { HttpCounts } from './counters.ts'
 import type { Head } from './head.ts'
 import type { Page } from './pages.ts'
-import type { PlainRequest } from './plain.ts'
-import type { CallAnswer, CallRequest } from './service.ts'
+import type { FastPathParser } from './plain.ts'
+import type { CallRequest, CallResponse } from './service.ts'
 import type { Session } from './session.ts'
 import type { HttpTracker } from './tracker.ts'
-import type { Place, Turns } from './turns.ts'
+import type { AddressQuota, IterationBudget } from './turns.ts'
 import type { Waiter } from './waiter.ts'
 
-/** How a request that is not plain is answered. */
-export type GeneralAnswer =
+/** The result of handling a request on the slow path. */
+export type SlowPathResult =
   | { readonly kind: 'page'; readonly page: Page }
   | { readonly kind: 'pages'; readonly page: Promise<Page> }
-  /** `tracker.status` and `tracker.body` are the answer. */
+  /** The response is in `tracker.status` and `tracker.body`. */
   | { readonly kind: 'tracker' }
-  /** `waiter.answer` will be called. */
+  /** The response is deferred. `waiter.answer` will be called with it. */
   | { readonly kind: 'parked' }
 
-/** Whoever waits for a turn. */
-export type Turner = { turn(): void }
+/** Something that can be scheduled for the next event loop iteration. */
+export type Schedulable = { turn(): void }
 
-/** Whose a connection is, as limits and answers look at it. */
-export type Visitor = {
-  readonly asker: Asker
-  /** A proxy whose word about its clients is believed. */
+/** The remote side of a connection, as used for limits and responses. */
+export type ConnectionSource = {
+  readonly asker: ClientAddress
+  /** True for a trusted proxy, whose X-Forwarded-For header is used. */
   readonly trusted: boolean
-  readonly place: Place
-  /** It came by TLS. */
+  readonly place: AddressQuota
+  /** True if the connection uses TLS. */
   readonly secure: boolean
 }
 
-/** What a connection turns out to be, beside HTTP/1.1: a head is that of a WebSocket. */
-export type Other = 'http2' | 'tls' | Head
+/** The protocol that a connection switches to from HTTP/1.1. A Head is the upgrade request of a WebSocket. */
+export type UpgradeTarget = 'http2' | 'tls' | Head
 
 export type ConnectionOwner = {
   readonly tracker: HttpTracker
   readonly networks: TrustedNetworks
   readonly counts: HttpCounts
-  readonly turns: Turns
-  /** Shared scratch: connections work one after another. */
-  readonly plain: PlainRequest
-  general(head: Head, asker: Asker | null, waiter: Waiter, nowMs: number): GeneralAnswer
-  /** A call of the typed service. Never rejects. */
-  call(request: CallRequest): Promise<CallAnswer>
-  /** Such a call was taken by who asks the tracker without `call`; and so many more of them wait. */
+  readonly turns: IterationBudget
+  /** The fast-path parser. Connections can share it because they run one at a time. */
+  readonly plain: FastPathParser
+  general(head: Head, client: ClientAddress | null, waiter: Waiter, nowMs: number): SlowPathResult
+  /** Handles a gRPC/Connect call. Never rejects. */
+  call(request: CallRequest): Promise<CallResponse>
+  /**
+   * `leanCall` counts an RPC handled on the fast path, bypassing `call`. `leanWaits` adjusts the number of
+   * such RPCs that are pending.
+   */
   leanCall(): void
-  leanWaits(more: number): void
+  leanWaits(delta: number): void
   readonly webSockets: boolean
-  /** Whether TLS is spoken, and whether nothing else is. */
+  /** Whether TLS is disabled, accepted or required. */
   readonly tls: 'off' | 'optional' | 'required'
-  /** Of pages that go over TLS. */
+  /** Extra header fields for pages served over TLS. */
   readonly secureFields: Page['fields']
-  /** `go` is called when a handshake may begin: now, or in one of the next turns. */
-  handshake(place: Place, go: () => void): void
-  /** The socket is another's from now on: `rest` is what came of that, without a WebSocket's head. */
-  upgrade(connection: Connection, socket: Socket, rest: string, to: Other): void
-  /** Requests came: outcomes will have to be waited for, and the turn ends. */
+  /** Calls `start` when a TLS handshake may begin, now or in a later event loop iteration. */
+  handshake(place: AddressQuota, start: () => void): void
+  /**
+   * Hands the socket to another protocol handler. `rest` is the input already read, without a WebSocket's
+   * request head.
+   */
+  upgrade(connection: Connection, socket: Socket, rest: string, to: UpgradeTarget): void
+  /**
+   * Signals that requests were processed, so that the server waits for their outcomes and ends the iteration.
+   */
   worked(): void
-  /** `turn` is to be called in the next turn. */
-  later(turner: Turner): void
-  /** So many more bytes are held for the client (fewer: negative). False: more than may be, over all. */
+  /** Schedules a call of `turn` in the next iteration. */
+  later(task: Schedulable): void
+  /**
+   * Adjusts the total of bytes buffered for clients by `bytes`, which may be negative. Returns false if the
+   * total exceeds the limit.
+   */
   hold(bytes: number): boolean
   left(connection: Connection | Session): void
 }

@@ -1,5 +1,5 @@
-// What a browser or a probe sees: the start page, statistics, metrics, liveness and readiness.
-// Refuses: to compute any of it; what it shows is handed in.
+// Routes the non-tracker pages: the start page, statistics, metrics, probes and the web UI. Their data comes
+// from `PageSources`.
 
 import type { Head } from './head.ts'
 import type { Probe } from './health.ts'
@@ -7,17 +7,17 @@ import { announceUrls, type Figures, startPage, statsPage } from './people.ts'
 
 export type PageSources = {
   readonly version: string
-  /** Where UDP announces go; 0: nowhere. */
+  /** The UDP tracker port, or 0 if UDP is disabled. */
   readonly udpPort: number
-  /** The page that shows the cluster to who has a token, with its parts; null: nothing is called so. */
+  /** Returns a file of the web UI, or null if there is none at `path`. */
   readonly app: (path: string, encodings: string) => Page | null
-  /** JSON of /stats. */
+  /** Returns the JSON value for /stats. */
   readonly stats: () => object | Promise<object>
-  /** Text of /metrics. */
+  /** Returns the text for /metrics. */
   readonly metricsText: () => Promise<string>
-  /** Caught up once since start, and a lease within the last seconds. */
+  /** Readiness: the replica has caught up at least once and held a lease within the last few seconds. */
   readonly ready: () => Probe
-  /** All threads alive. */
+  /** Liveness: all threads are running. */
   readonly live: () => Probe
 }
 
@@ -25,9 +25,9 @@ export type Page = {
   readonly status: number
   readonly type: string
   readonly body: string | Buffer
-  /** Header fields beside those of all pages. */
+  /** Header fields in addition to the defaults for pages. */
   readonly fields?: { readonly [name: string]: string }
-  /** There are none beside them. */
+  /** If true, the default header fields are omitted. */
   readonly bare?: true
 }
 
@@ -36,13 +36,13 @@ const text = (status: number, body: string): Page => ({ status, type: TEXT, body
 const probe = ({ ok, reason, note = '' }: Probe): Page =>
   text(ok ? 200 : 503, ok ? `ok${note && `\n${note}`}` : reason)
 const html = (body: string): Page => ({ status: 200, type: 'text/html; charset=utf-8', body })
-/** Browsers name it; programs name JSON, or anything. */
-const takesHtml = (accept: string): boolean =>
+/** True if the Accept header lists text/html explicitly, as browsers do and API clients do not. */
+const acceptsHtml = (accept: string): boolean =>
   /(^|[\s,])text\/html\s*(,|;(?!\s*q=0(\.0*)?\s*(,|$))|$)/i.test(accept)
 
 export const PATHS = ['/', '/announce', '/scrape', '/app', '/stats', '/metrics', '/livez', '/readyz'] as const
 
-/** The page of `path`, for who asks from that host and takes that. */
+/** Returns the page at `path`, adapted to the request's Host and Accept headers. */
 export async function pageOf(
   path: string,
   { host, accept, secure = false, fields }: Pick<Head, 'host' | 'accept' | 'secure' | 'fields'>,
@@ -51,13 +51,13 @@ export async function pageOf(
   const { version, udpPort, ready } = sources
   switch (path) {
     case '/': {
-      // Without its figures the page still says how to announce.
+      // If the statistics fail, the start page still shows the announce URLs.
       const figures = (await Promise.resolve(sources.stats()).catch(() => ({}))) as Figures
       return html(startPage(announceUrls(host, udpPort, secure), version, ready(), figures))
     }
     case '/stats': {
       const stats = await sources.stats()
-      if (takesHtml(accept)) return html(statsPage(version, ready(), stats as Figures))
+      if (acceptsHtml(accept)) return html(statsPage(version, ready(), stats as Figures))
       const announce = announceUrls(host, udpPort, secure)
       return {
         status: 200,
@@ -86,13 +86,13 @@ export async function pageOf(
   }
 }
 
-/** Whoever asks while it is being made gets the same: a page is made once, however many want it. */
-export function together<T>(make: () => Promise<T>): () => Promise<T> {
-  let making: Promise<T> | null = null
+/** Wraps `make` so that concurrent callers share one invocation. */
+export function singleFlight<T>(make: () => Promise<T>): () => Promise<T> {
+  let pending: Promise<T> | null = null
   return () => {
-    making ??= make().finally(() => {
-      making = null
+    pending ??= make().finally(() => {
+      pending = null
     })
-    return making
+    return pending
   }
 }

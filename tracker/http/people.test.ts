@@ -1,4 +1,4 @@
-// Pages for people, as a browser and a program get them.
+// Tests the start page and /stats, as browsers and API clients receive them.
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
@@ -33,7 +33,7 @@ const page = async (path: string, accept = BROWSER) => {
   }
 }
 
-test('the start page says how it stands, with numbers and what to put into a torrent', async () => {
+test('the start page shows readiness, statistics and announce URLs', async () => {
   const { type, text } = await page('/')
   assert.equal(type, 'text/html; charset=utf-8')
   for (const part of ['It answers', 'leader', '12,345', '1 d 1 h', '30 min', 'udp://t.example:6969/announce'])
@@ -47,7 +47,7 @@ test('the start page says how it stands, with numbers and what to put into a tor
   figures.tickets = 'off'
 })
 
-test('/stats is a page in a browser and JSON for everybody else', async () => {
+test('/stats returns HTML to browsers and JSON to other clients', async () => {
   const { type, text } = await page('/stats')
   assert.equal(type, 'text/html; charset=utf-8')
   for (const part of [
@@ -72,7 +72,7 @@ test('/stats is a page in a browser and JSON for everybody else', async () => {
   }
 })
 
-test('pages need nothing from elsewhere, run only what is in them, and are nobody’s frame', async () => {
+test('pages load no external resources and have a strict Content-Security-Policy', async () => {
   for (const path of ['/', '/stats']) {
     const { text, policy } = await page(path)
     assert.doesNotMatch(text, /<link|<img|<iframe|\son[a-z]+=|\sstyle=|url\(|@import|src=/i)
@@ -87,14 +87,14 @@ test('pages need nothing from elsewhere, run only what is in them, and are nobod
   }
 })
 
-test('no page shows an info-hash: the script asks for them with a token', async (t) => {
+test('the HTML of the pages contains no info_hash', async (t) => {
   const setup = await setUp(t, { stats: () => figures })
   await announce(setup, 1)
   for (const path of ['/', '/stats'])
     assert.doesNotMatch((await get(setup.port, path)).body.toString(), /(01){20}/)
 })
 
-test('a replica that cannot tell its figures still says how to announce', async (t) => {
+test('the start page shows announce URLs even if the statistics fail', async (t) => {
   const broken = await setUp(t, { stats: () => Promise.reject(new Error('gone')) })
   const { status, body } = await get(broken.port, '/')
   assert.equal(status, 200)

@@ -1,12 +1,12 @@
-// Pages for people: the start page and the statistics, as HTML that needs no other resource and no wide
-// screen; only lists of swarms need the script (page.js). Refuses: to put anything into a page unescaped, to
-// compute what it shows, and to show info-hashes: the script asks for those with a token.
+// Renders the start page and the statistics page as self-contained, responsive HTML with all values escaped.
+// The HTML never contains info_hashes. Only the swarm list needs the script (page.js), which fetches it with
+// a token.
 
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { Probe } from './health.ts'
 
-/** What /stats gives as JSON: names and numbers, in groups. */
+/** The JSON value of /stats: named values, some of them in groups. */
 export type Figures = { readonly [name: string]: unknown }
 
 const STYLE = `
@@ -49,7 +49,10 @@ tbody th code { background: none; padding: 0; margin: 0; font-size: .75rem; opac
 const SCRIPT = readFileSync(new URL('page.js', import.meta.url), 'utf8')
 const sha256 = (text: string): string => `'sha256-${createHash('sha256').update(text).digest('base64')}'`
 
-/** What pages may do: this style, this script, and calls of the tracker that they are from. */
+/**
+ * Content-Security-Policy of the pages. It allows only the inline style, the inline script and same-origin
+ * requests.
+ */
 export const PAGE_POLICY = [
   `default-src 'none'; style-src ${sha256(STYLE)}; script-src ${sha256(SCRIPT)}; connect-src 'self'`,
   "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
@@ -69,13 +72,15 @@ ${body}
 </html>
 `
 
-/** Is it well, and who is it? */
+/** Renders the readiness banner. */
 const state = ({ ok, reason, note = '' }: Probe): string =>
   `<p class="state${ok ? '' : ' bad'}"><b>${ok ? 'It answers' : 'It does not answer'}</b>` +
   `<span>${escaped(ok ? note : reason)}</span></p>`
 
-/** Where clients announce, for who asks from that host; it gets in only if a host may be called so. */
-/** `secure`: whoever came by TLS goes on so. */
+/**
+ * Returns the announce URLs for a request's Host header, which is replaced by localhost if it is not a valid
+ * host. If `secure` is true, the URLs use https and wss.
+ */
 export function announceUrls(host: string, udpPort: number, secure: boolean): readonly string[] {
   const safe = /^[A-Za-z0-9.:[\]_-]{1,255}$/.test(host) ? host : 'localhost'
   const name = safe.replace(/:\d+$/, '')
@@ -98,7 +103,10 @@ const ORDERS = [
   ],
 ] as const
 
-/** Opened by the script for who has a token, which is no password to browsers: they would keep it. */
+/**
+ * The swarm list, which the script reveals. The token input is not a password field, because browsers would
+ * offer to save it.
+ */
 const SWARMS = `<section id="swarms" aria-labelledby="swarms-title" hidden>
 <h2 id="swarms-title">Swarms</h2>
 <form id="key">
@@ -124,14 +132,14 @@ const SWARMS = `<section id="swarms" aria-labelledby="swarms-title" hidden>
 forgotten with this tab.</small></p>
 </section>`
 
-const forAll = (urls: readonly string[]): string =>
+const publicUrlsHtml = (urls: readonly string[]): string =>
   `<p>Put them into a torrent, each as a tier of its own; the last one is for browsers:</p>
 ${urls.map((url) => `<p class="url"><code>${escaped(url)}</code></p>`).join('\n')}`
 
-/** Nobody is served by the others. */
-const PERSONAL = `<p>This tracker is private: each of its users has announce URLs of their own. Ask its owner for yours.</p>`
+/** Shown when passkeys are required, because the public URLs would not work. */
+const PRIVATE_TRACKER_NOTICE = `<p>This tracker is private: each of its users has announce URLs of their own. Ask its owner for yours.</p>`
 
-/** Of a replica that cannot tell its figures, only what is known without them. */
+/** Renders the start page. Statistics that are missing from `figures` are left out. */
 export function startPage(urls: readonly string[], version: string, ready: Probe, figures: Figures): string {
   const shown = [
     ...['name', 'id', 'role', 'leader', 'members', 'torrents', 'peers', 'seeders', 'leechers'],
@@ -144,10 +152,10 @@ export function startPage(urls: readonly string[], version: string, ready: Probe
 <p>This is a BitTorrent tracker: it tells the members of a swarm of each other. It holds no files.</p>
 ${state(ready)}
 <h2>Announce URLs</h2>
-${figures.tickets === 'required' ? PERSONAL : forAll(urls)}
+${figures.tickets === 'required' ? PRIVATE_TRACKER_NOTICE : publicUrlsHtml(urls)}
 ${rows.length === 0 ? '' : `<h2>Now</h2>\n${list(rows.map((key) => [key, figures[key]]))}`}
 ${SWARMS}
-${foot(version)}
+${footer(version)}
 <script>${SCRIPT}</script>`,
   )
 }
@@ -161,14 +169,14 @@ const TITLES: { readonly [group: string]: string } = {
   ...{ udp: 'UDP since start', http: 'HTTP since start', webSocket: 'Browsers since start' },
 }
 
-/** Everything that /stats tells, whatever that will be. */
+/** Renders all values of /stats generically, so new ones need no change here. */
 export function statsPage(version: string, ready: Probe, figures: Figures): string {
   const plain: [string, unknown][] = []
   const groups: string[] = []
   for (const [key, value] of Object.entries(figures)) {
     if (key === 'warnings') continue
     if (typeof value !== 'object' || value === null) plain.push([key, value])
-    else groups.push(`<h2>${escaped(TITLES[key] ?? words(key))}</h2>\n${list(Object.entries(value))}`)
+    else groups.push(`<h2>${escaped(TITLES[key] ?? keyToWords(key))}</h2>\n${list(Object.entries(value))}`)
   }
   const { warnings } = figures
   const warned = Array.isArray(warnings) && warnings.length > 0 ? warnings : []
@@ -180,23 +188,23 @@ ${warned.length === 0 ? '' : `<h2>Warnings</h2>\n<ul>${warned.map((w) => `<li>${
 <h2>Replica</h2>
 ${list(plain)}
 ${groups.join('\n')}
-${foot(version)}`,
+${footer(version)}`,
   )
 }
 
-const foot = (version: string): string =>
+const footer = (version: string): string =>
   `<nav><a href="/">Start</a> <a href="/app">Cluster</a> <a href="/stats">Statistics</a> <a href="/metrics">Metrics</a></nav>
 <p><small>Skep ${escaped(version)}. Programs get /stats as JSON.</small></p>`
 
 const list = (rows: readonly (readonly [string, unknown])[]): string =>
   `<dl>\n${rows.map(([key, value]) => `<div><dt>${escaped(label(key))}</dt><dd>${shown(key, value)}</dd></div>`).join('\n')}\n</dl>`
 
-/** `answersPerSecond`: answers per second. */
-const words = (key: string): string =>
+/** Converts a key to words, for example `answersPerSecond` to "answers per second". */
+const keyToWords = (key: string): string =>
   key.replace(/_/g, ' ').replace(/[a-z0-9][A-Z]/g, (c) => `${c[0]} ${c[1]!.toLowerCase()}`)
 
 const label = (key: string): string =>
-  key === 'id' ? 'ID' : words(key.replace(/Seconds$/, '').replace(/Now$/, ' now'))
+  key === 'id' ? 'ID' : keyToWords(key.replace(/Seconds$/, '').replace(/Now$/, ' now'))
 
 function shown(key: string, value: unknown): string {
   if (typeof value === 'boolean') return value ? 'yes' : 'no'

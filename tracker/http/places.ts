@@ -1,25 +1,27 @@
-// Paths at which the tracker answers: `/announce` and `/scrape`, each also behind `/t/TICKET`, as the
-// announce URL of a private tracker has it. A ticket in the path means what it means in the query, and is put
-// there.
+// Matches the tracker's URL paths: `/announce` and `/scrape`, optionally prefixed by `/t/PASSKEY` as on a
+// private tracker. A passkey in the path is equivalent to the `t` query parameter and is converted to it.
 
 import { RELAY_PATH } from '@skep/wire/control-socket.ts'
 
-/** What is asked at a path, and the ticket in it; null: neither announces nor scrapes go there. */
-export type TrackerPlace = { readonly name: 'announce' | 'scrape'; readonly ticket: string | null }
+/** A matched tracker route. `ticket` is the passkey in the path, or null if there is none. */
+export type TrackerRoute = { readonly name: 'announce' | 'scrape'; readonly ticket: string | null }
 
-export function trackerPlace(path: string): TrackerPlace | null {
-  const [, , ticket, name] = PLACE.exec(path) ?? []
-  return name === undefined ? null : { name: name as TrackerPlace['name'], ticket: ticket ?? null }
+export function matchTrackerRoute(path: string): TrackerRoute | null {
+  const [, , ticket, name] = TRACKER_ROUTE.exec(path) ?? []
+  return name === undefined ? null : { name: name as TrackerRoute['name'], ticket: ticket ?? null }
 }
-const PLACE = /^(\/t\/([^/]*))?\/(announce|scrape)$/
+const TRACKER_ROUTE = /^(\/t\/([^/]*))?\/(announce|scrape)$/
 
-/** Where agents and their pages dial (wire/agent-relay.ts), also behind `/t/TICKET`; null: somewhere else. */
-export function relayPlace(path: string): { readonly ticket: string | null } | null {
-  const found = RELAY_PLACE.exec(path)
+/**
+ * Matches the agent relay path (wire/agent-relay.ts), optionally prefixed by `/t/PASSKEY`. Returns null for
+ * any other path.
+ */
+export function matchRelayRoute(path: string): { readonly ticket: string | null } | null {
+  const found = RELAY_ROUTE.exec(path)
   return found === null ? null : { ticket: found[2] ?? null }
 }
-const RELAY_PLACE = new RegExp(`^(/t/([^/]*))?${RELAY_PATH}$`)
+const RELAY_ROUTE = new RegExp(`^(/t/([^/]*))?${RELAY_PATH}$`)
 
-/** The query with the ticket of the path: the last one counts. */
-export const withTicket = (query: string, ticket: string | null): string =>
+/** Appends the passkey from the path to the query. The last `t` parameter wins. */
+export const withPasskey = (query: string, ticket: string | null): string =>
   ticket === null ? query : `${query}&t=${ticket}`

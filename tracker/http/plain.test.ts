@@ -1,15 +1,15 @@
-// Which requests need no general parser, and which must never pass for such.
+// Tests which requests the fast-path parser accepts, and which it must leave to the general parser.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { PlainRequest } from './plain.ts'
+import { FastPathParser } from './plain.ts'
 import { MAX_TARGET_BYTES } from './query.ts'
 import { ANNOUNCE, SCRAPE } from './tracker.ts'
 
-const plain = new PlainRequest()
+const plain = new FastPathParser()
 const GET = 'GET /announce?a=b HTTP/1.1\r\nHost: t\r\n'
 
-test('an announce and a scrape, sent together, are read one after the other', () => {
+test('parses a pipelined announce and scrape', () => {
   const text = `${GET}User-Agent: Transmission/4.0\r\nAccept-Encoding: gzip\r\n\r\nGET /scrape?c HTTP/1.1\r\nhost: t\r\nConnection: Close\r\n\r\n`
   assert(plain.read(text, 0))
   assert.deepEqual(
@@ -24,7 +24,7 @@ test('an announce and a scrape, sent together, are read one after the other', ()
   assert.equal(plain.next, text.length)
 })
 
-test('several X-Forwarded-For are one list, and the next request begins without it', () => {
+test('joins multiple X-Forwarded-For headers and resets the value for the next request', () => {
   assert(plain.read(`${GET}X-Forwarded-For: 1.1.1.1\r\nx-forwarded-FOR:  2.2.2.2 \r\n\r\n`, 0))
   assert.equal(plain.forwardedFor, '1.1.1.1,2.2.2.2')
   assert(plain.read(`${GET}\r\n`, 0))
@@ -33,7 +33,7 @@ test('several X-Forwarded-For are one list, and the next request begins without 
 
 const CALL = '/skep.tracker.v1.Tracker/Announce HTTP/1.1\r\nHost: t\r\n'
 const JSON_CALL = `POST ${CALL}Content-Type: application/json\r\n`
-test('typed calls in JSON, sent together, are read one after the other', () => {
+test('parses pipelined JSON RPCs', () => {
   const text = `${JSON_CALL}Content-Length: 2\r\n\r\n{}${JSON_CALL.replace('Announce', 'Scrape')}content-length: 0\r\n\r\n`
   assert(plain.readCall(text, 0))
   assert.deepEqual([plain.kind, text.slice(plain.queryFrom, plain.queryEnd)], [ANNOUNCE, '{}'])
@@ -59,11 +59,11 @@ const otherCalls: readonly (readonly [string, string])[] = [
   ['a query', JSON_CALL.replace(' HTTP', '?a HTTP')],
 ]
 for (const [name, text] of otherCalls)
-  test(`a call that is left to the general parser: ${name}`, () => {
+  test(`leaves an RPC to the general parser: ${name}`, () => {
     assert.equal(plain.readCall(text, 0), false)
   })
 
-test('an announce behind a call has no body', () => {
+test('does not accept an announce with a body after it has parsed an RPC', () => {
   assert(plain.readCall(`${JSON_CALL}Content-Length: 2\r\n\r\n{}`, 0))
   assert.equal(plain.read(`${GET}Content-Length: 2\r\n\r\n{}`, 0), false)
 })
@@ -92,6 +92,6 @@ const others: readonly (readonly [string, string])[] = [
   ['headers that are too long', `${GET}A: ${'a'.repeat(17_000)}\r\n\r\n`],
 ]
 for (const [name, text] of others)
-  test(`left to the general parser: ${name}`, () => {
+  test(`leaves a GET to the general parser: ${name}`, () => {
     assert.equal(plain.read(text, 0), false)
   })

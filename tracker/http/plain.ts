@@ -1,41 +1,43 @@
-// Recognises the requests that nearly all traffic consists of, `GET /announce?...`, `GET /scrape?...`, both
-// with a ticket in the path, and typed calls in JSON, of HTTP/1.1 with plain headers, so that they need no
-// general parser (measured: 8.5 against 15 us CPU a request). Refuses: everything else, including whatever
-// two parsers could read differently (a body, an odd line end, a folded header, no Host); head.ts knows what
-// to do or to answer.
+// Fast-path HTTP/1.1 parser for the requests that make up nearly all traffic: `GET /announce?...` and `GET
+// /scrape?...`, with or without a passkey in the path, and JSON RPCs. It takes a measured 8.5 µs of CPU per
+// request, against 15 µs with the general parser. All other requests go to head.ts, including any that two
+// parsers could interpret differently: a GET with a body, an unusual line ending, a folded header or a
+// missing Host.
 
 import { SIGNATURE_HEADER } from '@skep/wire/signing.ts'
-import { TICKET_LENGTH } from '../credentials/ticket.ts'
+import { PASSKEY_LENGTH } from '../credentials/ticket.ts'
 import { MAX_HEAD_BYTES } from './head.ts'
-import { withTicket } from './places.ts'
+import { withPasskey } from './places.ts'
 import { MAX_TARGET_BYTES } from './query.ts'
-import { CALL_MOST_BYTES, CALLS } from './service.ts'
+import { MAX_CALL_BYTES, TRACKER_RPC_PREFIX } from './service.ts'
 import { ANNOUNCE, SCRAPE } from './tracker.ts'
 
 const LF = 10
-/** A letter `t` behind the first slash. */
-const TICKETED = 0x74
-const TICKET = /^[\w-]+$/
+/** The letter `t` after the first slash marks a path with a passkey. */
+const PASSKEY_PATH_MARK = 0x74
+const PASSKEY_PATTERN = /^[\w-]+$/
 
-/** One recognised request; offsets are into the text given. */
-export class PlainRequest {
+/** Reusable parser. Its fields describe the last recognized request, with offsets into the input text. */
+export class FastPathParser {
   kind = ANNOUNCE
-  /** Where the query lies: the text given, unless the path has a ticket. */
+  /**
+   * The string that `queryFrom` and `queryEnd` refer to. It is the input text unless the path has a passkey.
+   */
   query = ''
   queryFrom = 0
   queryEnd = 0
-  /** Where the next request begins. */
+  /** Offset of the next request. */
   next = 0
-  /** The client wants the connection closed after the answer. */
+  /** True if the client sent `Connection: close`. */
   close = false
-  /** X-Forwarded-For, several joined by commas; empty: none. */
+  /** All X-Forwarded-For values joined by commas, or '' if there are none. */
   forwardedFor = ''
-  /** Of the request at hand: it is a call, and has a body of so many bytes. */
+  /** State of the current request: whether it is an RPC, its Content-Length, and whether its body is JSON. */
   private call = false
   private bytes = -1
   private json = false
 
-  /** True: a whole plain request begins at `from`. */
+  /** Parses a GET request at `from`. Returns true if it is complete and qualifies for the fast path. */
   read(text: string, from: number): boolean {
     if (text.startsWith('GET /announce?', from)) {
       this.kind = ANNOUNCE
@@ -43,7 +45,7 @@ export class PlainRequest {
     } else if (text.startsWith('GET /scrape?', from)) {
       this.kind = SCRAPE
       this.queryFrom = from + 12
-    } else if (!this.ticketed(text, from)) return false
+    } else if (!this.matchPasskeyPath(text, from)) return false
     const space = text.indexOf(' ', this.queryFrom)
     if (space < 0 || space - from - 4 > MAX_TARGET_BYTES) return false
     if (!text.startsWith(' HTTP/1.1\r\n', space)) return false
@@ -52,15 +54,15 @@ export class PlainRequest {
     this.call = false
     this.query = text
     if (!this.headers(text, from, space + 11)) return false
-    if (text.charCodeAt(from + 5) === TICKETED) this.takeTicket(text, from)
+    if (text.charCodeAt(from + 5) === PASSKEY_PATH_MARK) this.movePasskeyToQuery(text, from)
     return true
   }
 
-  /** `GET /t/TICKET/announce?`, or the same of a scrape. */
-  private ticketed(text: string, from: number): boolean {
+  /** Matches `GET /t/PASSKEY/announce?` or `GET /t/PASSKEY/scrape?`. */
+  private matchPasskeyPath(text: string, from: number): boolean {
     if (!text.startsWith('GET /t/', from)) return false
-    const after = from + 7 + TICKET_LENGTH
-    if (!TICKET.test(text.slice(from + 7, after))) return false
+    const after = from + 7 + PASSKEY_LENGTH
+    if (!PASSKEY_PATTERN.test(text.slice(from + 7, after))) return false
     const announces = text.startsWith('/announce?', after)
     if (!announces && !text.startsWith('/scrape?', after)) return false
     this.kind = announces ? ANNOUNCE : SCRAPE
@@ -68,14 +70,14 @@ export class PlainRequest {
     return true
   }
 
-  private takeTicket(text: string, from: number): void {
-    const ticket = text.slice(from + 7, from + 7 + TICKET_LENGTH)
-    this.query = withTicket(text.slice(this.queryFrom, this.queryEnd), ticket)
+  private movePasskeyToQuery(text: string, from: number): void {
+    const passkey = text.slice(from + 7, from + 7 + PASSKEY_LENGTH)
+    this.query = withPasskey(text.slice(this.queryFrom, this.queryEnd), passkey)
     this.queryFrom = 0
     this.queryEnd = this.query.length
   }
 
-  /** The same of a call whose body is JSON: it lies from `queryFrom` to `queryEnd`. */
+  /** Like `read`, but for a JSON RPC. On success, `queryFrom` and `queryEnd` delimit its body. */
   readCall(text: string, from: number): boolean {
     let line: string
     if (text.startsWith(ANNOUNCE_CALL, from)) {
@@ -108,48 +110,48 @@ export class PlainRequest {
         return host
       }
       if (text.indexOf('\n', at) !== end + 1) return false
-      // The general path refuses it.
+      // Leave a NUL byte to the slow path, which rejects it.
       if (this.call && text.slice(at, end).includes('\0')) return false
       const colon = text.indexOf(':', at)
       if (colon <= at || colon > end || !isToken(text, at, colon)) return false
       switch (text.charCodeAt(at) | 0x20) {
         case 0x68: // h
-          if (named(text, at, colon, 'host')) {
+          if (isHeader(text, at, colon, 'host')) {
             if (host) return false
             host = true
           }
           break
         case 0x63: // c
-          if (named(text, at, colon, 'connection')) {
+          if (isHeader(text, at, colon, 'connection')) {
             const value = text
               .slice(colon + 1, end)
               .trim()
               .toLowerCase()
             if (value === 'close') this.close = true
             else if (value !== 'keep-alive') return false
-          } else if (named(text, at, colon, 'content-length')) {
+          } else if (isHeader(text, at, colon, 'content-length')) {
             const value = text.slice(colon + 1, end).trim()
             if (!this.call || this.bytes >= 0 || !/^\d{1,5}$/.test(value)) return false
             this.bytes = Number(value)
-            if (this.bytes > CALL_MOST_BYTES) return false
-          } else if (this.call && !this.ofCall(text, at, colon, end)) return false
+            if (this.bytes > MAX_CALL_BYTES) return false
+          } else if (this.call && !this.acceptCallHeader(text, at, colon, end)) return false
           break
         case 0x78: // x
-          if (named(text, at, colon, 'x-forwarded-for')) {
+          if (isHeader(text, at, colon, 'x-forwarded-for')) {
             const value = text.slice(colon + 1, end).trim()
             this.forwardedFor = this.forwardedFor === '' ? value : `${this.forwardedFor},${value}`
           }
           break
         case 0x73: // s
-          if (this.call && named(text, at, colon, SIGNATURE_HEADER)) return false
+          if (this.call && isHeader(text, at, colon, SIGNATURE_HEADER)) return false
           break
         case 0x74: // t
         case 0x65: // e
         case 0x75: // u
           if (
-            named(text, at, colon, 'transfer-encoding') ||
-            named(text, at, colon, 'expect') ||
-            named(text, at, colon, 'upgrade')
+            isHeader(text, at, colon, 'transfer-encoding') ||
+            isHeader(text, at, colon, 'expect') ||
+            isHeader(text, at, colon, 'upgrade')
           )
             return false
       }
@@ -157,9 +159,12 @@ export class PlainRequest {
     }
   }
 
-  /** Headers that say how a call is to be read: those in any other way are left to the general parser. */
-  private ofCall(text: string, at: number, colon: number, end: number): boolean {
-    if (named(text, at, colon, 'content-type')) {
+  /**
+   * Checks a header that affects how an RPC is decoded. Returns false if the slow path must handle the
+   * request.
+   */
+  private acceptCallHeader(text: string, at: number, colon: number, end: number): boolean {
+    if (isHeader(text, at, colon, 'content-type')) {
       if (
         this.json ||
         text
@@ -170,19 +175,19 @@ export class PlainRequest {
         return false
       this.json = true
     }
-    return !named(text, at, colon, 'content-encoding') && !named(text, at, colon, 'connect-timeout-ms')
+    return !isHeader(text, at, colon, 'content-encoding') && !isHeader(text, at, colon, 'connect-timeout-ms')
   }
 }
 
-const ANNOUNCE_CALL = `POST ${CALLS}Announce HTTP/1.1\r\n`
-const SCRAPE_CALL = `POST ${CALLS}Scrape HTTP/1.1\r\n`
+const ANNOUNCE_CALL = `POST ${TRACKER_RPC_PREFIX}Announce HTTP/1.1\r\n`
+const SCRAPE_CALL = `POST ${TRACKER_RPC_PREFIX}Scrape HTTP/1.1\r\n`
 
-const named = (text: string, at: number, colon: number, name: string): boolean =>
+const isHeader = (text: string, at: number, colon: number, name: string): boolean =>
   colon - at === name.length && text.slice(at, colon).toLowerCase() === name
 
 /**
- * A header name: letters, digits, minus, underscore. Rarer but legal characters are left to the general
- * parser.
+ * True if the header name has only letters, digits, hyphens and underscores. Other legal characters are left
+ * to the general parser.
  */
 function isToken(text: string, at: number, end: number): boolean {
   for (let i = at; i < end; i++) {

@@ -1,6 +1,7 @@
-// Publish of the typed service: the caller becomes a seeder as by any announce, then what it says of the
-// torrent goes to the log, unless something stands already. Refuses: callers that the setting does not let, a
-// cluster below its level, more new publications of an address than its share.
+// Implements the Publish RPC. The caller is announced as a seeder. Its torrent metadata is then committed,
+// unless the torrent is already published; only a write token can replace a publication. Rejects callers that
+// the `publish` setting does not allow, addresses over their rate limit, and all calls if the cluster version
+// is too old.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
@@ -17,97 +18,100 @@ import {
 import { SwarmRow } from '../swarm/row.ts'
 import type { Store } from '../swarm/store.ts'
 import { monotonicMs } from '../threads/state.ts'
-import type { Asker } from './address.ts'
+import type { ClientAddress } from './address.ts'
 import type { HttpCounts } from './counters.ts'
-import { type AnnounceMessage, type AnnounceSaid, publicationMessage } from './message.ts'
-import { mustPublish, type Right } from './rights.ts'
-import { Shares } from './shares.ts'
+import { type AnnounceMessage, publicationMessage, type RpcAnnounce } from './message.ts'
+import { assertMayPublish, type RpcPermission } from './rights.ts'
+import { AddressTokenBuckets } from './shares.ts'
 
-/** New publications that an address may make at once at a replica; holders of the control token: any. */
-const PUBLICATIONS_AT_ONCE = 1000
-/** One more each, milliseconds. */
-const PUBLICATION_EVERY_MS = 60_000
+/** Burst limit of new publications per address and replica. Holders of the control token are exempt. */
+const PUBLICATION_BURST = 1000
+/** An address earns one more publication per this interval, in milliseconds. */
+const PUBLICATION_REFILL_MS = 60_000
 
-/** What became of a record. 'early': the cluster's level is not there yet. */
+/**
+ * Proposes a publication record and returns the outcome. 'early' means that the cluster version is too old.
+ */
 export type Publish = (record: Int32Array) => Promise<'applied' | 'refused' | 'unknown' | 'early'>
-type Answer = MessageInitShape<typeof PublishResponseSchema>
+type PublishResult = MessageInitShape<typeof PublishResponseSchema>
 
 export type PublisherOptions = {
   readonly store: Store
   readonly publish: Publish
   readonly counts: HttpCounts
-  /** Longest wait for an outcome, milliseconds. */
+  /** Maximum time to wait for the commit, in milliseconds. */
   readonly parkForMs: number
 }
 
 export class Publisher {
   private readonly o: PublisherOptions
   private readonly row: SwarmRow
-  private readonly shares = new Shares(PUBLICATIONS_AT_ONCE, PUBLICATION_EVERY_MS)
+  private readonly rateLimit = new AddressTokenBuckets(PUBLICATION_BURST, PUBLICATION_REFILL_MS)
 
   constructor(options: PublisherOptions) {
     this.o = options
     this.row = new SwarmRow(options.store)
   }
 
-  /** `announce`: the caller becomes a seeder. Rejects: ConnectError. */
+  /** Handles one Publish call. `announce` registers the caller as a seeder. Rejects with a ConnectError. */
   async answer(
     request: PublishRequest,
-    asker: Asker | null,
-    right: Right,
-    announce: (said: AnnounceSaid) => Promise<AnnounceMessage>,
-  ): Promise<Answer> {
+    client: ClientAddress | null,
+    permission: RpcPermission,
+    announce: (fields: RpcAnnounce) => Promise<AnnounceMessage>,
+  ): Promise<PublishResult> {
     const { store, counts } = this.o
     counts.publishes++
-    mustPublish(right, store.settings.publish)
-    if (store.level < PUBLICATIONS_FROM) throw early(store.level)
+    assertMayPublish(permission, store.settings.publish)
+    if (store.level < PUBLICATIONS_FROM) throw clusterVersionError(store.level)
     const announced = await announce(seederOf(request))
-    const byToken = right === 'write'
-    const before = this.standing(request.infoHash)
-    if (before !== null && (!byToken || same(before, request))) return this.told(announced, before, true)
-    if (!byToken && !this.shares.take(asker!, monotonicMs())) {
+    const byToken = permission === 'write'
+    const before = this.currentPublication(request.infoHash)
+    if (before !== null && (!byToken || sameMetadata(before, request)))
+      return this.buildResponse(announced, before, true)
+    if (!byToken && !this.rateLimit.take(client!, monotonicMs())) {
       counts.publishesLimited++
       throw new ConnectError(
-        `an address may publish ${PUBLICATIONS_AT_ONCE} torrents, and another one each minute: ` +
+        `an address may publish ${PUBLICATION_BURST} torrents, and another one each minute: ` +
           'the token of the control API has no such limit',
         Code.ResourceExhausted,
       )
     }
     await this.write(request, byToken)
-    const now = this.standing(request.infoHash)
+    const now = this.currentPublication(request.infoHash)
     if (now === null) {
-      mustPublish(right, store.settings.publish)
+      assertMayPublish(permission, store.settings.publish)
       throw new ConnectError(
         'no room for another publication, or the torrent was just denied',
         Code.Unavailable,
       )
     }
-    return this.told(announced, now, !same(now, request))
+    return this.buildResponse(announced, now, !sameMetadata(now, request))
   }
 
   private async write(request: PublishRequest, byToken: boolean): Promise<void> {
     const { publish, parkForMs, store } = this.o
     const { name, sizeBytes, pieceLengthBytes, filesCount } = request
-    const facts = { name, sizeBytes, pieceLengthBytes, filesCount, private: request.private, byToken }
+    const metadata = { name, sizeBytes, pieceLengthBytes, filesCount, private: request.private, byToken }
     const { promise, resolve } = Promise.withResolvers<'unknown'>()
-    const late = setTimeout(() => resolve('unknown'), parkForMs)
-    const fate = await Promise.race([publish(publicationRecord(request.infoHash, facts)), promise])
-    clearTimeout(late)
-    if (fate === 'early') throw early(store.level)
-    if (fate === 'refused')
+    const timer = setTimeout(() => resolve('unknown'), parkForMs)
+    const outcome = await Promise.race([publish(publicationRecord(request.infoHash, metadata)), promise])
+    clearTimeout(timer)
+    if (outcome === 'early') throw clusterVersionError(store.level)
+    if (outcome === 'refused')
       throw new ConnectError('tracker cannot store this now, try again', Code.Unavailable)
-    if (fate === 'unknown')
+    if (outcome === 'unknown')
       throw new ConnectError('tracker could not store this in time', Code.DeadlineExceeded)
   }
 
-  private standing(infoHash: Uint8Array): Publication | null {
+  private currentPublication(infoHash: Uint8Array): Publication | null {
     const { row } = this
     const words = new Int32Array(Uint8Array.from(infoHash).buffer)
     const k = row.find(words, 0)
     return k >= 0 && row.read(k) && row.published ? publicationOf(row.publication) : null
   }
 
-  private told(announced: AnnounceMessage, publication: Publication, known: boolean): Answer {
+  private buildResponse(announced: AnnounceMessage, publication: Publication, known: boolean): PublishResult {
     const { seeders, leechers, completed, intervalSeconds, externalAddress } = announced
     const counts = { seeders: seeders!, leechers: leechers!, completed: completed! }
     return {
@@ -117,21 +121,21 @@ export class Publisher {
   }
 }
 
-const early = (level: number): ConnectError =>
+const clusterVersionError = (level: number): ConnectError =>
   new ConnectError(
     `torrents are published from level ${PUBLICATIONS_FROM} of the cluster on, and it works at level ${level}: ` +
       'it rises by itself some minutes after the last replica has this version (skep ctl status)',
     Code.FailedPrecondition,
   )
 
-function seederOf({ infoHash, peerId, port, key }: PublishRequest): AnnounceSaid {
+function seederOf({ infoHash, peerId, port, key }: PublishRequest): RpcAnnounce {
   const none = { numwant: 0, left: 0n, downloaded: 0n, uploaded: 0n }
   return { infoHash, peerId, said: { port, key, ...none, event: 'started' } }
 }
 
-const same = (stands: Publication, said: PublishRequest): boolean =>
-  stands.name === said.name &&
-  stands.sizeBytes === said.sizeBytes &&
-  stands.pieceLengthBytes === said.pieceLengthBytes &&
-  stands.filesCount === said.filesCount &&
-  stands.private === said.private
+const sameMetadata = (current: Publication, fields: PublishRequest): boolean =>
+  current.name === fields.name &&
+  current.sizeBytes === fields.sizeBytes &&
+  current.pieceLengthBytes === fields.pieceLengthBytes &&
+  current.filesCount === fields.filesCount &&
+  current.private === fields.private

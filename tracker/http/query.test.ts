@@ -1,4 +1,5 @@
-// Queries as clients send them, against a slow reading by other means, and queries that mean harm.
+// Tests the announce and scrape query parser against an independent encoder, and with malformed and random
+// input.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -14,20 +15,20 @@ import {
   MAX_TARGET_BYTES,
   NO_FULL_SCRAPE,
   NO_INFO_HASH,
-  type Refusal,
+  type QueryError,
   ScrapeQuery,
   swap32,
 } from './query.ts'
 
 const query = new AnnounceQuery()
-const parse = (text: string): Refusal | null => query.parse(text, 0, text.length)
+const parse = (text: string): QueryError | null => query.parse(text, 0, text.length)
 const hex = (words: Int32Array) =>
   Buffer.from(words.buffer, words.byteOffset, words.byteLength).toString('hex')
 const id = fc.uint8Array({ minLength: 20, maxLength: 20 })
 const HASH = 'info_hash=%124Vx%9A%BC%DE%F1%23Eg%89%AB%CD%EF%124Vx%9A'
 const PEER = 'peer_id=-qB4650-abcdefghijkl'
 
-test('what a client wrote is what is read', () => {
+test('parses every field of a generated announce query', () => {
   fc.assert(
     fc.property(
       id,
@@ -54,7 +55,7 @@ test('what a client wrote is what is read', () => {
           (event === 'completed' ? COMPLETED : 0) |
           (event === 'started' ? STARTED : 0)
         assert.equal(query.kind, kind)
-        // The words of BEP 15: big-endian, downloaded, left, uploaded; the key as the same 32 bits.
+        // Expect the BEP 15 layout: big-endian downloaded, left and uploaded, then the 32-bit key.
         const wire = Buffer.alloc(28)
         ;[downloaded, left, uploaded].forEach((amount, i) => {
           wire.writeBigUInt64BE(amount, i * 8)
@@ -67,7 +68,7 @@ test('what a client wrote is what is read', () => {
   )
 })
 
-test('percent-encoding in lower case, upper case and not at all gives the same bytes', () => {
+test('decodes lowercase, uppercase and minimal percent-encoding to the same bytes', () => {
   fc.assert(
     fc.property(id, (infoHash) => {
       const all = [...infoHash].map((byte) => `%${byte.toString(16).padStart(2, '0')}`).join('')
@@ -106,14 +107,14 @@ const accepted: readonly (readonly [string, string, Partial<AnnounceQuery>])[] =
     { port: 1, kind: PUT },
   ],
 ]
-for (const [name, text, wanted] of accepted)
-  test(`understood: ${name}`, () => {
+for (const [name, text, expected] of accepted)
+  test(`accepts a query: ${name}`, () => {
     assert.equal(parse(text), null)
-    for (const [key, value] of Object.entries(wanted))
+    for (const [key, value] of Object.entries(expected))
       assert.equal(query[key as keyof AnnounceQuery], value, key)
   })
 
-const refused: readonly (readonly [string, string, Refusal])[] = [
+const rejected: readonly (readonly [string, string, QueryError])[] = [
   ['nothing', '', NO_INFO_HASH],
   ['no info_hash', `${PEER}&port=6881`, NO_INFO_HASH],
   ['19 bytes', `info_hash=${'%00'.repeat(19)}&${PEER}&port=6881`, BAD_INFO_HASH],
@@ -128,12 +129,12 @@ const refused: readonly (readonly [string, string, Refusal])[] = [
   ['port 65536', `${HASH}&${PEER}&port=65536`, BAD_PORT],
   ['a port with letters', `${HASH}&${PEER}&port=68x`, BAD_PORT],
 ]
-for (const [name, text, refusal] of refused)
-  test(`refused: ${name}`, () => {
+for (const [name, text, refusal] of rejected)
+  test(`rejects a query: ${name}`, () => {
     assert.equal(parse(text), refusal)
   })
 
-test('nothing of one announce is left in the next', () => {
+test('resets all fields between announces', () => {
   parse(`${HASH}&${PEER}&port=6881&key=ffffffff&numwant=7&compact=0&no_peer_id=1&uploaded=9&event=stopped`)
   assert.equal(parse(`${HASH}&${PEER}&port=6881`), null)
   const { kind, key, numwant, compact, noPeerId, amounts } = query
@@ -143,7 +144,7 @@ test('nothing of one announce is left in the next', () => {
   )
 })
 
-test('a plus in a hash or an ID is the space that query encoders of many languages mean by it', () => {
+test('decodes a plus in info_hash or peer_id as a space', () => {
   const spaces = Buffer.from('a b c d e f g h i j ', 'latin1').toString('hex')
   assert.equal(parse('info_hash=a+b+c+d+e+f+g+h+i+j+&peer_id=a%20b+c+d+e+f+g+h+i+j+&port=1'), null)
   assert.deepEqual([hex(query.hash), hex(query.peerId)], [spaces, spaces])
@@ -151,7 +152,7 @@ test('a plus in a hash or an ID is the space that query encoders of many languag
   assert.equal(hex(query.hash), '2b'.repeat(20))
 })
 
-test('keys that are no hex number still tell clients apart', () => {
+test('maps different non-hex keys to different values', () => {
   const keyOf = (text: string) => {
     parse(`${HASH}&${PEER}&port=1&key=${text}`)
     return query.key
@@ -161,13 +162,13 @@ test('keys that are no hex number still tell clients apart', () => {
   assert.equal(keyOf('00000001'), keyOf('1'))
 })
 
-test('only the named stretch of the text is read', () => {
+test('parses only the given range of the text', () => {
   const text = `GET /announce?${HASH}&${PEER}&port=68 HTTP/1.1 &port=99`
   assert.equal(query.parse(text, 14, text.indexOf(' HTTP')), null)
   assert.equal(query.port, 68)
 })
 
-test('a scrape names as many torrents as fit into a request, in order', () => {
+test('parses as many scrape hashes as fit into a request target, in order', () => {
   const scrape = new ScrapeQuery()
   fc.assert(
     fc.property(fc.array(id, { minLength: 1, maxLength: MAX_SCRAPE_HASHES }), (hashes) => {
@@ -188,7 +189,7 @@ test('a scrape names as many torrents as fit into a request, in order', () => {
   assert.equal(scrape.parse('info_hash=abc', 0, 13), BAD_INFO_HASH)
 })
 
-test('random and mutated queries never throw and never give a port or hash that is none', () => {
+test('never throws on random queries and never returns values out of range', () => {
   const scrape = new ScrapeQuery()
   const piece = fc.oneof(
     fc.constantFrom(

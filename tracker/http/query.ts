@@ -1,26 +1,29 @@
-// The query string of an announce or a scrape (BEP 3, 7, 23, 48), read in place from the request's text, one
-// character a byte. info_hash and peer_id are bytes, so nothing here decodes them as text. Refuses: hashes
-// that are not 20 bytes, ports that are none. Parameters it does not know, and events it does not know (BEP
-// 21 `paused` is one), are no fault; where the asker is, no parameter says.
+// Parses announce and scrape query strings (BEP 3, 7, 23, 48) in place, from request text with one character
+// per byte. info_hash and peer_id are binary and are never decoded as text. Rejects IDs that are not 20 bytes
+// and invalid ports. Unknown parameters and unknown events (such as `paused` from BEP 21) are ignored, and so
+// are parameters that claim a client address.
 
 import { SIGNATURE_LENGTH } from '@skep/wire/signing.ts'
-import { Shown } from '../credentials/shown.ts'
+import { PresentedCredential } from '../credentials/shown.ts'
 import { COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../swarm/change.ts'
 
-/** Longest request target (path and query), bytes. */
+/** Maximum length of a request target (path and query), in bytes. */
 export const MAX_TARGET_BYTES = 8192
-/** Most info_hash parameters that fit into a target: `info_hash=`, 20 bytes and what parts them. */
+/**
+ * Maximum number of info_hash parameters that fit into a target. Each needs `info_hash=`, 20 bytes and a
+ * separator.
+ */
 export const MAX_SCRAPE_HASHES = Math.floor(MAX_TARGET_BYTES / 31)
 
-/** Why a request was not understood: the sentence goes to the client as `failure reason`. */
-export type Refusal = { readonly name: string; readonly sentence: string }
+/** A query parse error. `sentence` is the message that the client gets as `failure reason`. */
+export type QueryError = { readonly name: string; readonly sentence: string }
 
-const refusal = (name: string, sentence: string): Refusal => Object.freeze({ name, sentence })
-export const NO_INFO_HASH = refusal('no_info_hash', 'info_hash is missing')
-export const BAD_INFO_HASH = refusal('bad_info_hash', 'info_hash must be 20 bytes, percent-encoded')
-export const BAD_PEER_ID = refusal('bad_peer_id', 'peer_id must be 20 bytes, percent-encoded')
-export const BAD_PORT = refusal('bad_port', 'port must be a number from 0 to 65535')
-export const NO_FULL_SCRAPE = refusal('no_full_scrape', 'full scrape is not offered: name each info_hash')
+const queryError = (name: string, sentence: string): QueryError => Object.freeze({ name, sentence })
+export const NO_INFO_HASH = queryError('no_info_hash', 'info_hash is missing')
+export const BAD_INFO_HASH = queryError('bad_info_hash', 'info_hash must be 20 bytes, percent-encoded')
+export const BAD_PEER_ID = queryError('bad_peer_id', 'peer_id must be 20 bytes, percent-encoded')
+export const BAD_PORT = queryError('bad_port', 'port must be a number from 0 to 65535')
+export const NO_FULL_SCRAPE = queryError('no_full_scrape', 'full scrape is not offered: name each info_hash')
 
 const PERCENT = 0x25
 const AMPERSAND = 0x26
@@ -29,55 +32,61 @@ const PLUS = 0x2b
 const SPACE = 0x20
 const ZERO = 0x30
 
-/** Value of a hex digit by character code, -1 for the rest. */
+/** Value of each hex digit by character code, and -1 for other characters. */
 const HEX = new Int8Array(256).fill(-1)
 for (let i = 0; i < 16; i++) {
   HEX[i.toString(16).charCodeAt(0)] = i
   HEX[i.toString(16).toUpperCase().charCodeAt(0)] = i
 }
 
-/** Swaps a number to the word that its big-endian bytes make in memory. */
+/** Swaps the bytes of a 32-bit number, converting between host and network order. */
 export const swap32 = (n: number): number =>
   (n << 24) | ((n & 0xff00) << 8) | ((n >>> 8) & 0xff00) | ((n >>> 24) & 0xff)
 
-/** How a signed query ends, before its signature. */
-const SIGNED = '&mac='
+/** The text before the signature at the end of a signed query. */
+const SIGNATURE_PREFIX = '&mac='
 
-/** One announce, overwritten by the next. */
+/** A parsed announce. The object is reused for each request. */
 export class AnnounceQuery {
-  /** PUT or LEAVE with SEEDER, COMPLETED and STARTED: the low bits of word 0 of a change record. */
+  /**
+   * PUT or LEAVE, combined with the SEEDER, COMPLETED and STARTED flags. These are the low bits of word 0 of
+   * a change record.
+   */
   kind = PUT
   readonly hash = new Int32Array(5)
   readonly peerId = new Int32Array(5)
-  /** Host order. 0: the asker cannot be reached, and only wants to know. */
+  /** The port in host order. 0 means that the client accepts no connections and only wants peers. */
   port = 0
-  /** Raw word, 0: none sent. */
+  /** The `key` parameter in network order, or 0 if absent. */
   key = 0
-  /** Peers asked for; -1: not said. */
+  /** Number of peers requested, or -1 if not specified. */
   numwant = -1
   compact = true
   noPeerId = false
-  /** downloaded, left, uploaded: two raw words each, as BEP 15 carries them. */
+  /** downloaded, left and uploaded, as two network-order words each, as in BEP 15. */
   readonly amounts = new Int32Array(6)
-  /** A ticket or a signature. */
-  readonly shown = new Shown()
+  /** The request's passkey or signature. */
+  readonly shown = new PresentedCredential()
 
   private readonly hashBytes = new Uint8Array(this.hash.buffer)
   private readonly peerIdBytes = new Uint8Array(this.peerId.buffer)
 
   private hashes = 0
   private ids = 0
-  /** 0: complete; 1: not, or not said in numbers. */
+  /** 0 if the client is a seeder. 1 if it is not, or if `left` is missing or not a number. */
   private left = 1
   private completed = false
   private started = false
   private stopped = false
 
-  /** As `parse`, of what was read already: 20 bytes each, amounts as numbers; null: not said. */
+  /**
+   * Sets the fields from an already decoded request. The IDs have 20 bytes each, and null means that a value
+   * was not specified.
+   */
   fill(
     infoHash: Uint8Array,
     peerId: Uint8Array,
-    said: {
+    fields: {
       readonly port: number
       readonly key: number
       readonly numwant: number | null
@@ -87,7 +96,7 @@ export class AnnounceQuery {
       readonly event: 'none' | 'started' | 'stopped' | 'completed'
     },
   ): void {
-    const { port, key, numwant, left, downloaded, uploaded, event } = said
+    const { port, key, numwant, left, downloaded, uploaded, event } = fields
     this.shown.clear()
     this.hashBytes.set(infoHash)
     this.peerIdBytes.set(peerId)
@@ -107,8 +116,11 @@ export class AnnounceQuery {
       (event === 'started' ? STARTED : 0)
   }
 
-  /** Reads `text` from `from` (after the question mark) to `end`. Null: understood. Never throws. */
-  parse(text: string, from: number, end: number): Refusal | null {
+  /**
+   * Parses the query in text[from..end), without the question mark. Returns null on success or the error.
+   * Never throws.
+   */
+  parse(text: string, from: number, end: number): QueryError | null {
     this.port = -1
     this.key = 0
     this.numwant = -1
@@ -125,14 +137,14 @@ export class AnnounceQuery {
     if (isSigned(text, end)) this.shown.signedQuery('/announce', text, from, end)
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
-      let fault: Refusal | null
-      if (!percent || text.startsWith('info_hash=', at) || text.startsWith('peer_id=', at))
-        fault = this.take(text, at, next)
+      let error: QueryError | null
+      if (!sawPercent || text.startsWith('info_hash=', at) || text.startsWith('peer_id=', at))
+        error = this.parseParameter(text, at, next)
       else {
-        const plain = decoded(text.slice(at, next))
-        fault = this.take(plain, 0, plain.length)
+        const plain = decodeParameter(text.slice(at, next))
+        error = this.parseParameter(plain, 0, plain.length)
       }
-      if (fault !== null) return fault
+      if (error !== null) return error
       at = next + 1
     }
     if (this.hashes === 0) return NO_INFO_HASH
@@ -146,8 +158,8 @@ export class AnnounceQuery {
     return null
   }
 
-  /** One parameter; nothing but hash and ID is percent-encoded any more. */
-  private take(text: string, at: number, next: number): Refusal | null {
+  /** Parses one parameter. Only info_hash and peer_id may still be percent-encoded. */
+  private parseParameter(text: string, at: number, next: number): QueryError | null {
     switch (text.charCodeAt(at)) {
       case 0x69: // i
         if (text.startsWith('info_hash=', at)) {
@@ -165,7 +177,7 @@ export class AnnounceQuery {
       case 0x6c: // l
         if (text.startsWith('left=', at)) {
           const left = parseAmount(text, at + 5, next, this.amounts, 2)
-          // Empty, or a word: as if it had not been said.
+          // Treat an empty or non-numeric value as absent.
           if (left >= 0) this.left = left
         }
         break
@@ -198,24 +210,27 @@ export class AnnounceQuery {
   }
 }
 
-/** One scrape, overwritten by the next. */
+/** A parsed scrape. The object is reused for each request. */
 export class ScrapeQuery {
   readonly hashes = new Int32Array(MAX_SCRAPE_HASHES * 5)
   readonly bytes = new Uint8Array(this.hashes.buffer)
-  /** Hashes in `hashes`, five words each. */
+  /** Number of info_hashes in `hashes`, at five words each. */
   count = 0
-  /** A ticket or a signature. */
-  readonly shown = new Shown()
+  /** The request's passkey or signature. */
+  readonly shown = new PresentedCredential()
 
-  /** As `parse`, of hashes that were read already, at most MAX_SCRAPE_HASHES. */
+  /** Sets the fields from already decoded info_hashes, of which there may be at most MAX_SCRAPE_HASHES. */
   fill(infoHashes: readonly Uint8Array[]): void {
     this.shown.clear()
     this.count = infoHashes.length
     for (const [i, hash] of infoHashes.entries()) this.bytes.set(hash, i * 20)
   }
 
-  /** As `AnnounceQuery.parse`. No info_hash at all is the question for everything: `NO_FULL_SCRAPE`. */
-  parse(text: string, from: number, end: number): Refusal | null {
+  /**
+   * Like `AnnounceQuery.parse`. A query without info_hash requests a full scrape and returns
+   * `NO_FULL_SCRAPE`.
+   */
+  parse(text: string, from: number, end: number): QueryError | null {
     this.count = 0
     this.shown.clear()
     if (isSigned(text, end)) this.shown.signedQuery('/scrape', text, from, end)
@@ -227,8 +242,8 @@ export class ScrapeQuery {
       let last = next
       if (!text.startsWith('info_hash=', at)) {
         value = -1
-        if (percent) {
-          plain = decoded(text.slice(at, next))
+        if (sawPercent) {
+          plain = decodeParameter(text.slice(at, next))
           if (plain.startsWith('info_hash=')) value = 10
           last = plain.length
         }
@@ -245,26 +260,27 @@ export class ScrapeQuery {
 }
 
 const isSigned = (text: string, end: number): boolean =>
-  text.startsWith(SIGNED, end - SIGNATURE_LENGTH - SIGNED.length)
+  text.startsWith(SIGNATURE_PREFIX, end - SIGNATURE_LENGTH - SIGNATURE_PREFIX.length)
 
-/** After `endOfParameter`: something in it is percent-encoded. */
-let percent = false
+/** Set by `endOfParameter` to true if the parameter contains a percent sign. */
+let sawPercent = false
 
 function endOfParameter(text: string, from: number, end: number): number {
-  percent = false
+  sawPercent = false
   for (let at = from; at < end; at++) {
     const code = text.charCodeAt(at)
     if (code === AMPERSAND) return at
-    if (code === PERCENT) percent = true
+    if (code === PERCENT) sawPercent = true
   }
   return end
 }
 
 /**
- * A parameter whose name or value is percent-encoded though it need not be (`event=%73topped`), as RFC 3986
- * (6.2.2.2) reads it; the bytes of a hash or an ID stay encoded. Rare: clients encode nothing else.
+ * Decodes unnecessary percent-encoding in a parameter, such as `event=%73topped` (RFC 3986, section 6.2.2.2).
+ * The values of info_hash and peer_id stay encoded. This is rare, because clients normally encode only those
+ * two.
  */
-function decoded(parameter: string): string {
+function decodeParameter(parameter: string): string {
   const equals = parameter.indexOf('=')
   const name = unescaped(equals < 0 ? parameter : parameter.slice(0, equals))
   if (equals < 0) return name
@@ -276,8 +292,8 @@ const unescaped = (text: string): string =>
   text.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
 
 /**
- * Decodes up to 20 bytes to `out`; returns how many there were, -1 for a fault or more. A plus is a space, as
- * in a form: who writes one (Python's, Java's and PHP's query encoders) means that.
+ * Percent-decodes up to 20 bytes into `out`. Returns the byte count, or -1 if the input is malformed or
+ * longer. A plus means a space, because the query encoders of Python, Java and PHP write it that way.
  */
 function decodeBytes(text: string, from: number, end: number, out: Uint8Array, o: number): number {
   let n = 0
@@ -297,7 +313,7 @@ function decodeBytes(text: string, from: number, end: number, out: Uint8Array, o
   return n
 }
 
-/** A decimal number below `limit`; -1 if it is none, `limit` if it is larger. */
+/** Parses a decimal number and clamps it to `limit`. Returns -1 if the text is not a number. */
 function parseCount(text: string, from: number, end: number, limit: number): number {
   if (from === end) return -1
   let n = 0
@@ -310,9 +326,9 @@ function parseCount(text: string, from: number, end: number, limit: number): num
 }
 
 /**
- * A number of bytes into two raw words (64 bits, big-endian; more is cut to all ones). Returns 0 for zero, 1
- * for anything else, -1 for what is no number. A minus is read as "not known": some clients say left=-1
- * before they have the metainfo.
+ * Parses a byte count into two words (64 bits, big-endian, saturating). Returns 0 for zero, 1 for any other
+ * number and -1 for invalid text. A negative number means "unknown" and is stored as all ones: some clients
+ * send left=-1 before they have the metainfo.
  */
 function parseAmount(text: string, from: number, end: number, out: Int32Array, o: number): number {
   const unknown = text.charCodeAt(from) === MINUS && end > from
@@ -334,8 +350,8 @@ function parseAmount(text: string, from: number, end: number, out: Int32Array, o
 }
 
 /**
- * Up to 8 hex digits, as clients print the 32-bit key of BEP 15, give the same word as there; other text is
- * hashed (FNV-1a).
+ * Parses the `key` parameter. Up to 8 hex digits give the same word as the 32-bit key of BEP 15. Any other
+ * text is hashed with FNV-1a.
  */
 function parseKey(text: string, from: number, end: number): number {
   let value = 0

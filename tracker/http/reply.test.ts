@@ -1,4 +1,4 @@
-// Replies built without objects against the codec in wire/, byte for byte.
+// Compares the hand-built tracker responses byte for byte with the codec in wire/.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -22,7 +22,7 @@ const peer6 = fc.record({ address: fc.ipV6().map((text) => formatIPv6(parseIPv6(
 const counts = fc.record({ seeders: fc.nat(), leechers: fc.nat(), completed: fc.nat() })
 const peerId = fc.option(fc.uint8Array({ minLength: 20, maxLength: 20 }))
 
-test('announce replies, compact and not, equal those of the codec', () => {
+test('compact and dictionary announce responses match the codec', () => {
   fc.assert(
     fc.property(
       counts,
@@ -73,7 +73,7 @@ test('announce replies, compact and not, equal those of the codec', () => {
   )
 })
 
-test('failures equal those of the codec', () => {
+test('failure responses match the codec', () => {
   assert.equal(
     failureReply('info_hash not allowed', 1800, 60),
     latin1(
@@ -91,7 +91,7 @@ test('failures equal those of the codec', () => {
   )
 })
 
-test('scrape replies are sorted by hash and equal those of the codec', () => {
+test('scrape responses are sorted by info_hash and match the codec', () => {
   fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.uint8Array({ minLength: 20, maxLength: 20 }), counts), { maxLength: 20 }),
@@ -103,14 +103,14 @@ test('scrape replies are sorted by hash and equal those of the codec', () => {
             { complete: c.seeders, downloaded: c.completed, incomplete: c.leechers },
           ]),
         )
-        const wanted = encodeScrapeReply({ kind: 'scrape', files, minRequestIntervalSeconds: 60 })
-        assert.equal(scrapeReply(entries, 60), latin1(wanted))
+        const expected = encodeScrapeReply({ kind: 'scrape', files, minRequestIntervalSeconds: 60 })
+        assert.equal(scrapeReply(entries, 60), latin1(expected))
       },
     ),
   )
 })
 
-test('a response says how long it is, when to come back, and whether the connection stays', () => {
+test('sets Content-Length, Retry-After and Connection', () => {
   assert.match(
     httpResponse(200, 'd1:xi1ee', false),
     /^HTTP\/1\.1 200 OK\r\n(.*\r\n)*Content-Length: 8\r\n\r\nd1:xi1ee$/,

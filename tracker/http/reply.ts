@@ -1,33 +1,37 @@
-// Which bytes a client gets for which outcome: bencoded bodies (BEP 3, 7, 23, 24, 31, 48), one character a
-// byte. Refuses: sockets, headers beyond a status line's worth, and to know why an outcome came about.
+// Builds bencoded tracker responses (BEP 3, 7, 23, 24, 31, 48) and HTTP/1.1 response framing, as strings with
+// one character per byte.
 
 import { formatIPv4, formatIPv6 } from '@skep/wire/ip.ts'
 import type { Page } from './pages.ts'
 import { PAGE_POLICY } from './people.ts'
-import type { StreamAnswer, WholeAnswer } from './service.ts'
+import type { StreamCallResponse, UnaryCallResponse } from './service.ts'
 
 /**
- * HTTP statuses of tracker answers. Failures that a client should show go out as 200: most clients drop other
- * bodies.
+ * HTTP statuses of tracker responses. Failures that the user should see are sent with 200, because most
+ * clients discard the body of other statuses.
  */
 export const OK = 200
 export const UNAVAILABLE = 503
-/** Seconds after which a client may come back when it got 503. */
+/** Value of the Retry-After header in a 503 response, in seconds. */
 const RETRY_AFTER_SECONDS = 5
 
 export type Counts = { readonly seeders: number; readonly leechers: number; readonly completed: number }
 
-/** Seconds: when to come again, and how early at most (a user may press "update tracker"); 0: not said. */
+/**
+ * The announce interval and the minimum interval, in seconds. The minimum limits manual re-announces, and 0
+ * omits it.
+ */
 export type Intervals = { interval: number; min: number }
 
-/** Everything of an announce reply that comes before the peers, keys in order. */
+/** Returns the part of an announce response before the peer list, with sorted keys. */
 const head = (counts: Counts, externalIp: string, { interval, min }: Intervals): string =>
   `d8:completei${counts.seeders}e10:downloadedi${counts.completed}e11:external ip${externalIp}` +
   `10:incompletei${counts.leechers}e8:intervali${interval}e` +
   `${min === 0 ? '' : `12:min intervali${min}e`}5:peers`
 
 /**
- * Compact reply (BEP 23): `peers4` is 6 bytes a peer, `peers6` (BEP 7) 18; the latter is left out when `''`.
+ * Returns a compact announce response (BEP 23). `peers4` has 6 bytes per peer and `peers6` (BEP 7) has 18. An
+ * empty `peers6` is omitted.
  */
 export const compactReply = (
   counts: Counts,
@@ -40,8 +44,9 @@ export const compactReply = (
   (peers6 === '' ? 'e' : `6:peers6${peers6.length}:${peers6}e`)
 
 /**
- * The dictionary form of BEP 3. `bytes` holds count4 x 6 bytes at `at`, then count6 x 18; `peerIds` 20 bytes
- * a peer in that order, or null when the tracker keeps none or the client wants none.
+ * Returns an announce response in the dictionary form of BEP 3. `bytes` holds `count4` 6-byte peers at `at`,
+ * followed by `count6` 18-byte peers. `peerIds` holds their 20-byte IDs in the same order. It is null if the
+ * tracker stores no IDs or the client wants none.
  */
 export function dictionaryReply(
   counts: Counts,
@@ -66,15 +71,15 @@ export function dictionaryReply(
   return `${head(counts, externalIp, intervals)}l${list}ee`
 }
 
-/** A failure (BEP 3) with when to come back (BEP 31): minutes, or 0 to leave that key out. */
+/** Returns a failure response (BEP 3). `retryMinutes` sets `retry in` (BEP 31), and 0 omits that key. */
 export function failureReply(reason: string, intervalSeconds: number, retryMinutes: number): string {
   const retry = retryMinutes === 0 ? '' : `8:retry ini${retryMinutes}e`
   return `d14:failure reason${reason.length}:${reason}8:intervali${intervalSeconds}e${retry}e`
 }
 
 /**
- * A scrape reply (BEP 48): counts by info_hash, 20 characters of one byte each. `minRequestInterval` 0: not
- * said.
+ * Returns a scrape response (BEP 48). The keys of `entries` are 20-byte info_hashes. A `minRequestInterval`
+ * of 0 is omitted.
  */
 export function scrapeReply(entries: Map<string, Counts>, minRequestInterval: number): string {
   let files = ''
@@ -109,8 +114,8 @@ const connectionHeader = (close: boolean, keepAlive: boolean): string =>
   close ? 'Connection: close\r\n' : keepAlive ? 'Connection: keep-alive\r\n' : ''
 
 /**
- * A whole HTTP/1.1 response with `body`, one character a byte. `keepAlive`: an HTTP/1.0 client is told that
- * the connection stays.
+ * Returns a complete HTTP/1.1 response with `body`. `keepAlive` adds `Connection: keep-alive`, for HTTP/1.0
+ * clients.
  */
 export function httpResponse(status: number, body: string, close: boolean, keepAlive = false): string {
   const extra =
@@ -119,7 +124,7 @@ export function httpResponse(status: number, body: string, close: boolean, keepA
   return `HTTP/1.1 ${status} ${STATUS_TEXT[status]}\r\nContent-Type: text/plain\r\nContent-Length: ${body.length}\r\n${extra}\r\n${body}`
 }
 
-/** What every page says beside its type. */
+/** Default header fields of every page. */
 export const PAGE_FIELDS: { readonly [name: string]: string } = {
   'Cache-Control': 'no-store',
   Vary: 'Accept',
@@ -133,7 +138,7 @@ const linesOf = (fields: { readonly [name: string]: string }): string =>
     .join('')
 const PAGE_LINES = linesOf(PAGE_FIELDS)
 
-/** A page as a whole response, one character a byte; without its body for HEAD. */
+/** Returns the complete response for a page. The body is omitted if `headOnly` is true. */
 export function pageResponse(
   page: Page,
   more: Page['fields'],
@@ -152,18 +157,18 @@ export function pageResponse(
   )
 }
 
-/** The same of one in JSON whose text is ASCII. */
+/** Returns a complete response with a JSON body, which must be ASCII. */
 export const jsonResponse = (status: number, body: string, close: boolean): string =>
   `HTTP/1.1 ${status} ${STATUS_TEXT[status]}\r\ncontent-type: application/json\r\n` +
   `Content-Length: ${body.length}\r\n${connectionHeader(close, false)}\r\n${body}`
 
-/** The answer of a typed call as a whole response, one character a byte. */
-export const callResponse = ({ status, header, body }: WholeAnswer, close: boolean): string =>
+/** Returns the complete response for a unary RPC. */
+export const callResponse = ({ status, header, body }: UnaryCallResponse, close: boolean): string =>
   `${callHead(status, header)}Content-Length: ${body.length}\r\n` +
   `${connectionHeader(close, false)}\r\n${Buffer.from(body).toString('latin1')}`
 
-/** What comes before the pieces of a stream; the connection ends with it. */
-export const streamHead = ({ status, header }: StreamAnswer): string =>
+/** Returns the head of a streaming response. The stream ends by closing the connection. */
+export const streamHead = ({ status, header }: StreamCallResponse): string =>
   `${callHead(status, header)}${connectionHeader(true, false)}\r\n`
 
 function callHead(status: number, header: Headers): string {

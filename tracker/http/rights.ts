@@ -1,49 +1,50 @@
-// Which call may be made with which token, and what is said to whoever may not. Refuses: to know tokens; who
-// opens this front end compares them.
+// Authorization rules for the Tracker RPCs, and the errors for unauthorized callers. The code that starts the
+// front end supplies the token verification.
 
 import { Code, ConnectError } from '@connectrpc/connect'
 
 /**
- * What the token that came with a call allows: `read` lists of swarms, `write` whatever is published.
- * `wrong`: it is none of this cluster; `wrong again`: as were more of that address than may be.
+ * What a call's token permits. `anybody`: no token. `read`: listing swarms. `write`: also publishing and
+ * replacing publications. `wrong`: the token is invalid. `wrong again`: it is invalid, and the address has
+ * exceeded its limit of invalid tokens.
  */
-export type Right = 'anybody' | 'read' | 'write' | 'wrong' | 'wrong again'
+export type RpcPermission = 'anybody' | 'read' | 'write' | 'wrong' | 'wrong again'
 
-const HOW = 'authorization: Bearer TOKEN'
-const READING = `${HOW}; skep ctl token prints one that reads`
+const AUTH_HINT = 'authorization: Bearer TOKEN'
+const READ_TOKEN_HINT = `${AUTH_HINT}; skep ctl token prints one that reads`
 
-export const mayRead = (right: Right): boolean => right === 'read' || right === 'write'
+export const mayRead = (permission: RpcPermission): boolean => permission === 'read' || permission === 'write'
 
-/** Throws ConnectError: why a caller who may not list swarms does not. */
-export function mustRead(right: Right): never {
-  mustBeRight(right)
-  throw new ConnectError(`lists of swarms need a token (${READING})`, Code.Unauthenticated)
+/** Always throws the ConnectError that explains why the caller may not list swarms. */
+export function throwReadDenied(permission: RpcPermission): never {
+  assertValidToken(permission)
+  throw new ConnectError(`lists of swarms need a token (${READ_TOKEN_HINT})`, Code.Unauthenticated)
 }
 
-/** Throws ConnectError: a token was shown, and it is none. */
-function mustBeRight(right: Right): void {
-  if (right === 'wrong')
+/** Throws a ConnectError if the caller presented an invalid token. */
+function assertValidToken(permission: RpcPermission): void {
+  if (permission === 'wrong')
     throw new ConnectError(
       'wrong token: it was revoked, has expired, or is of another cluster',
       Code.Unauthenticated,
     )
-  if (right === 'wrong again')
+  if (permission === 'wrong again')
     throw new ConnectError('too many wrong tokens from your address', Code.ResourceExhausted)
 }
 
-/** Throws ConnectError: the cluster's setting does not let this caller publish. */
-export function mustPublish(right: Right, publish: 'anyone' | 'token' | 'nobody'): void {
-  mustBeRight(right)
+/** Throws a ConnectError if the cluster's `publish` setting does not allow this caller. */
+export function assertMayPublish(permission: RpcPermission, publish: 'anyone' | 'token' | 'nobody'): void {
+  assertValidToken(permission)
   if (publish === 'nobody')
     throw new ConnectError('nobody may publish here (setting publish)', Code.PermissionDenied)
-  if (publish === 'anyone' || right === 'write') return
-  if (right === 'read')
+  if (publish === 'anyone' || permission === 'write') return
+  if (permission === 'read')
     throw new ConnectError(
       'this token only reads: publishing needs one with the role operator',
       Code.PermissionDenied,
     )
   throw new ConnectError(
-    `publishing needs a token here, with the role operator (setting publish; ${HOW})`,
+    `publishing needs a token here, with the role operator (setting publish; ${AUTH_HINT})`,
     Code.Unauthenticated,
   )
 }

@@ -1,4 +1,4 @@
-// Counts of swarms for whoever scrapes: of those that are named, or of all. Refuses: to know who asks.
+// Looks up swarm counts for scrapes, either for the requested torrents or for all of them.
 
 import type { Announcer } from '../swarm/announce.ts'
 import { C_TORRENT_TOP, RECORD, T_STATE } from '../swarm/layout.ts'
@@ -6,7 +6,7 @@ import type { Store } from '../swarm/store.ts'
 import type { ScrapeQuery } from './query.ts'
 import type { Counts } from './reply.ts'
 
-/** Most torrents in a full scrape: about 8 MiB and a tenth of a second. */
+/** Maximum number of torrents in a full scrape. That many take about 8 MiB and 0.1 s. */
 const MAX_FULL_SCRAPE = 100_000
 
 function countsAt(announcer: Announcer, hashes: Int32Array, at: number): Counts {
@@ -18,11 +18,11 @@ function countsAt(announcer: Announcer, hashes: Int32Array, at: number): Counts 
 const nameAt = (bytes: Uint8Array, at: number): string =>
   String.fromCharCode(...bytes.subarray(at * 4, at * 4 + 20))
 
-/** In the order asked. */
+/** Returns the counts of the requested torrents, in request order. */
 export const countsOf = (announcer: Announcer, { count, hashes }: ScrapeQuery): Counts[] =>
   Array.from({ length: count }, (_, i) => countsAt(announcer, hashes, i * 5))
 
-/** By info_hash, a character a byte. */
+/** Returns the counts of the requested torrents, keyed by info_hash with one character per byte. */
 export function filesOf(announcer: Announcer, scrape: ScrapeQuery): Map<string, Counts> {
   const files = new Map<string, Counts>()
   for (const [i, counts] of countsOf(announcer, scrape).entries())
@@ -30,7 +30,7 @@ export function filesOf(announcer: Announcer, scrape: ScrapeQuery): Map<string, 
   return files
 }
 
-/** The same of every torrent; null: there are too many. */
+/** Like `filesOf`, for every torrent. Returns null if there are more than MAX_FULL_SCRAPE. */
 export function allFiles(announcer: Announcer, store: Store): Map<string, Counts> | null {
   if (store.torrentCount > MAX_FULL_SCRAPE) return null
   const { torrents } = store

@@ -1,4 +1,4 @@
-// The HTTP front end over real sockets and a real swarm table: what clients get, and when.
+// Tests the HTTP front end over real sockets against a real swarm table.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -17,45 +17,45 @@ import { APPLIED, REFUSED, UNKNOWN } from '../threads/outcome.ts'
 import { SERVING, WAITING } from '../threads/state.ts'
 import { announce, failure, get, hash, ports, query, scrape, setUp, until } from './client.case.ts'
 
-// The package has no types of its own.
+// The package has no type declarations.
 const oracle: { decode(bytes: Uint8Array): Record<string, unknown> } = (await import('bencode' as string))
   .default
 
 const shared = await setUp(null)
 
-test('a join is answered with the swarm as it is with the joiner in it, and without the joiner', async () => {
-  const wish = { infoHash: hash(11) }
-  const first = await announce(shared, 1, wish)
+test('counts a new peer in its own response but omits it from the peer list', async () => {
+  const overrides = { infoHash: hash(11) }
+  const first = await announce(shared, 1, overrides)
   assert.deepEqual([first.complete, first.incomplete, first.peers.length], [0, 1, 0])
-  const second = await announce(shared, 2, { ...wish, left: 0 })
+  const second = await announce(shared, 2, { ...overrides, left: 0 })
   assert.deepEqual([second.complete, second.incomplete, second.downloaded], [1, 1, 0])
   assert.deepEqual(second.peers, [{ address: '127.0.0.1', port: 7001 }])
   assert.equal(externalIpText(second.externalIp!), '127.0.0.1')
   assert(second.intervalSeconds > 1600 && second.intervalSeconds <= 1800)
   assert.equal(second.minIntervalSeconds, 60)
-  assert.deepEqual(ports(await announce(shared, 1, wish)), [7002])
+  assert.deepEqual(ports(await announce(shared, 1, overrides)), [7002])
 })
 
-test('completed and stopped change the counts; the one who stops gets no peers', async () => {
-  const wish = { infoHash: hash(12) }
-  await announce(shared, 1, wish)
-  await announce(shared, 2, wish)
-  const done = await announce(shared, 1, { ...wish, left: 0, event: 'completed' })
+test('completed and stopped update the counts, and a stopping peer gets no peers', async () => {
+  const overrides = { infoHash: hash(12) }
+  await announce(shared, 1, overrides)
+  await announce(shared, 2, overrides)
+  const done = await announce(shared, 1, { ...overrides, left: 0, event: 'completed' })
   assert.deepEqual([done.complete, done.incomplete, done.downloaded], [1, 1, 1])
-  const gone = await announce(shared, 2, { ...wish, event: 'stopped' })
+  const gone = await announce(shared, 2, { ...overrides, event: 'stopped' })
   assert.deepEqual([gone.complete, gone.incomplete, gone.peers.length], [1, 0, 0])
   const { files } = await scrape(shared.port, hash(12), hash(13))
   assert.deepEqual(files.get('0c'.repeat(20)), { complete: 1, downloaded: 1, incomplete: 0 })
   assert.deepEqual(files.get('0d'.repeat(20)), { complete: 0, downloaded: 0, incomplete: 0 })
 })
 
-test('another decoder reads every reply', async () => {
-  const wish = { infoHash: hash(14) }
-  await announce(shared, 1, wish)
-  const compact = oracle.decode((await get(shared.port, `/announce?${query(2, wish)}`)).body)
+test('an independent bencode decoder reads announce and scrape responses', async () => {
+  const overrides = { infoHash: hash(14) }
+  await announce(shared, 1, overrides)
+  const compact = oracle.decode((await get(shared.port, `/announce?${query(2, overrides)}`)).body)
   assert.deepEqual([...(compact.peers as Uint8Array)], [127, 0, 0, 1, 7001 >> 8, 7001 & 255])
   const list = oracle.decode(
-    (await get(shared.port, `/announce?${query(2, { ...wish, compact: false })}`)).body,
+    (await get(shared.port, `/announce?${query(2, { ...overrides, compact: false })}`)).body,
   )
   const [peer] = list.peers as { ip: Uint8Array; port: number }[]
   assert.deepEqual([Buffer.from(peer!.ip).toString(), peer!.port], ['127.0.0.1', 7001])
@@ -63,7 +63,7 @@ test('another decoder reads every reply', async () => {
   assert.deepEqual(Object.values(counts.files as object), [{ complete: 0, downloaded: 0, incomplete: 2 }])
 })
 
-test('numwant is kept to, up to the most the cluster gives', async (t) => {
+test("honors numwant up to the cluster's maximum", async (t) => {
   const setup = await setUp(t, {}, { settings: { numwantDefault: 3, numwantMax: 5 } })
   for (let n = 1; n <= 8; n++) await announce(setup, n, { infoHash: hash(2) })
   const count = async (numwant?: number) =>
@@ -72,7 +72,7 @@ test('numwant is kept to, up to the most the cluster gives', async (t) => {
   assert.deepEqual([await count(0), await count(2), await count(), await count(100)], [0, 2, 3, 5])
 })
 
-test('the list form carries peer ids where the tracker keeps them and the client wants them', async (t) => {
+test('includes peer IDs in dictionary responses if they are stored and no_peer_id is not set', async (t) => {
   const setup = await setUp(t, { hosts: ['127.0.0.1', '::1'] }, { details: true })
   await announce(setup, 1)
   await announce(setup, 2, {}, { host: '::1' })
@@ -86,7 +86,7 @@ test('the list form carries peer ids where the tracker keeps them and the client
   )
 })
 
-test('IPv6 askers are IPv6 peers, IPv4-mapped ones IPv4 peers', async (t) => {
+test('stores IPv6 clients as IPv6 peers and IPv4-mapped clients as IPv4 peers', async (t) => {
   const setup = await setUp(t, { hosts: ['::'] })
   await announce(setup, 1, {}, { host: '::1' })
   const mapped = await announce(setup, 2, {}, { host: '127.0.0.1' })
@@ -99,14 +99,14 @@ test('IPv6 askers are IPv6 peers, IPv4-mapped ones IPv4 peers', async (t) => {
   ])
 })
 
-test('both wildcards may be listened on, with one port', async (t) => {
+test('listens on both wildcard addresses with one port', async (t) => {
   const setup = await setUp(t, { hosts: ['0.0.0.0', '::'] })
   assert.deepEqual(setup.front.hosts, ['0.0.0.0', '::'])
   await announce(setup, 1, {}, { host: '127.0.0.1' })
   assert.equal((await announce(setup, 2, {}, { host: '::1' })).peers.length, 1)
 })
 
-test('requests that are not understood get a sentence as failure reason', async () => {
+test('responds to malformed requests with a failure reason', async () => {
   assert.match((await failure(shared.port, '/announce')).reason, /info_hash is missing/)
   assert.match((await failure(shared.port, `/announce?${query(1, { port: 65536 })}`)).reason, /port/)
   assert.match((await failure(shared.port, '/scrape')).reason, /full scrape is not offered/)
@@ -115,7 +115,7 @@ test('requests that are not understood get a sentence as failure reason', async 
   assert.equal(reply.intervalSeconds, 1800)
 })
 
-test('torrents that the access lists forbid are refused, to come back later', async (t) => {
+test('rejects a denied torrent and sets a retry time', async (t) => {
   const setup = await setUp(t)
   setup.replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
   const reply = await failure(setup.port, `/announce?${query(1, { infoHash: hash(5) })}`)
@@ -124,24 +124,24 @@ test('torrents that the access lists forbid are refused, to come back later', as
   await announce(setup, 1, { infoHash: hash(6) })
 })
 
-test('a torrent that is forbidden while its join waits is refused; who leaves one is let go', async (t) => {
+test('rejects a pending announce whose torrent gets denied, but still removes a stopping peer', async (t) => {
   const setup = await setUp(t)
   const { replica, front, port } = setup
-  const wish = { infoHash: hash(5) }
-  await announce(setup, 1, wish)
+  const overrides = { infoHash: hash(5) }
+  await announce(setup, 1, overrides)
   replica.outcome = null
-  const waits = failure(port, `/announce?${query(2, wish)}`)
+  const pending = failure(port, `/announce?${query(2, overrides)}`)
   await until(() => front.counters().parkedNow === 1)
   replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
   replica.outcome = APPLIED
   replica.turn()
-  assert.equal((await waits).reason, 'info_hash not allowed')
-  const left = await failure(port, `/announce?${query(1, { ...wish, event: 'stopped' })}`)
+  assert.equal((await pending).reason, 'info_hash not allowed')
+  const left = await failure(port, `/announce?${query(1, { ...overrides, event: 'stopped' })}`)
   assert.equal(left.reason, 'info_hash not allowed')
   assert.equal(replica.store.counter('leaves'), 1)
 })
 
-test('an event is answered from the log, whatever the table here says: the client may come from elsewhere', async (t) => {
+test('commits every announce with an event, because the local table may be behind', async (t) => {
   const setup = await setUp(t)
   for (const event of ['stopped', 'started', 'started', 'completed', 'completed'] as const)
     await announce(setup, 1, { event, left: event === 'completed' ? 0 : 1 })
@@ -150,14 +150,14 @@ test('an event is answered from the log, whatever the table here says: the clien
   assert.deepEqual([setup.replica.store.counter('joins'), setup.replica.store.counter('completions')], [1, 1])
 })
 
-test('private addresses are refused where they are switched off', async (t) => {
+test('rejects private addresses when they are disabled', async (t) => {
   const setup = await setUp(t, {}, { settings: { allowPrivate: 'off' } })
   const { reason } = await failure(setup.port, `/announce?${query(1)}`)
   assert.equal(reason, '127.0.0.1 is private, and private peers are not taken here')
   assert.equal(setup.front.counters().refusedAddress, 1)
 })
 
-test('the address behind a trusted proxy is the peer; others are not believed', async (t) => {
+test('uses X-Forwarded-For from a trusted proxy and ignores it from other clients', async (t) => {
   const setup = await setUp(t, { trustedProxies: ['127.0.0.0/8'] })
   const via = (address: string) => ({ headers: { 'X-Forwarded-For': address } })
   const direct = await announce(shared, 1, { infoHash: hash(15) }, via('198.18.0.1'))
@@ -171,7 +171,7 @@ test('the address behind a trusted proxy is the peer; others are not believed', 
   assert.equal(bogon.reason, '0.1.2.3 cannot be the address of a peer')
 })
 
-test('a full scrape gives every torrent, where it is offered', async (t) => {
+test('returns all torrents in a full scrape when that is enabled', async (t) => {
   const setup = await setUp(t, { fullScrape: true })
   await announce(setup, 1, { infoHash: hash(2) })
   await announce(setup, 1, { infoHash: hash(3), left: 0 })
@@ -185,7 +185,7 @@ test('a full scrape gives every torrent, where it is offered', async (t) => {
   )
 })
 
-test('what may be over soon is a 503 that says when to come back, a full disk too', async (t) => {
+test('returns 503 with a retry time for temporary failures, including a full disk', async (t) => {
   const { replica, port } = await setUp(t)
   replica.outcome = REFUSED
   assert.match((await failure(port, `/announce?${query(1)}`, {}, 503)).reason, /cannot store this now/)
@@ -199,7 +199,7 @@ test('what may be over soon is a 503 that says when to come back, a full disk to
   assert.match((await failure(port, `/announce?${query(2)}`, {}, 503)).reason, /cannot store this now/)
 })
 
-test('what another try will not mend keeps clients away for long, however short the interval is', async (t) => {
+test('sets an interval of at least 1800 s on permanent failures', async (t) => {
   const { replica, port } = await setUp(t, {}, { settings: { allowPrivate: 'off' } })
   replica.control.setIntervalSeconds(60)
   replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
@@ -212,19 +212,19 @@ test('what another try will not mend keeps clients away for long, however short 
   assert.equal(denied.intervalSeconds, 7200)
 })
 
-test('nobody is told a shorter interval than the interval, unless it is asked for', async (t) => {
+test('omits the minimum interval when it is configured as 0', async (t) => {
   const setup = await setUp(t, { minIntervalSeconds: 0 })
   const reply = await announce(setup, 1)
   assert.equal(reply.minIntervalSeconds, undefined)
   assert.equal((await scrape(setup.port, hash(1))).minRequestIntervalSeconds, undefined)
 })
 
-test('who announces port 0 hears of the others, and none of them hears of it', async (t) => {
+test('returns peers to a client with port 0 but does not store it', async (t) => {
   const setup = await setUp(t)
   await announce(setup, 1)
   for (const headers of [{}, { 'Content-Length': '0' }]) {
-    const asker = await announce(setup, 2, { port: 0 }, { headers: headers as Record<string, string> })
-    assert.deepEqual([asker.incomplete, ports(asker)], [1, [7001]])
+    const portless = await announce(setup, 2, { port: 0 }, { headers: headers as Record<string, string> })
+    assert.deepEqual([portless.incomplete, ports(portless)], [1, [7001]])
     assert.deepEqual(ports(await announce(setup, 2, { port: 0, event: 'stopped' })), [])
     assert.equal((await announce(setup, 3, { port: 0, infoHash: hash(9) })).incomplete, 0)
   }
@@ -232,7 +232,7 @@ test('who announces port 0 hears of the others, and none of them hears of it', a
   assert.equal(setup.replica.store.torrentCount, 1)
 })
 
-test('a change without outcome is given up in time, and its slot is free when the outcome comes', async (t) => {
+test('times out a pending change and frees its slot when the outcome arrives', async (t) => {
   const { replica, port, front } = await setUp(t, { parkForMs: 100 }, { slots: 1 })
   replica.outcome = null
   assert.equal((await get(port, `/announce?${query(1)}`)).status, 503)
@@ -244,7 +244,7 @@ test('a change without outcome is given up in time, and its slot is free when th
   assert.deepEqual(ports(await announce({ port }, 2)), [7001])
 })
 
-test('without a leader requests wait, bounded, and are answered when there is one', async (t) => {
+test('without a leader, queues a bounded number of requests and serves them once there is one', async (t) => {
   const { replica, port, front } = await setUp(t, { maxWaiting: 2 })
   replica.control.setState(WAITING)
   const first = announce({ port }, 1)
@@ -258,22 +258,22 @@ test('without a leader requests wait, bounded, and are answered when there is on
   assert.equal(front.counters().announces, 2)
 })
 
-test('without a leader for too long requests get a 503', async (t) => {
+test('returns 503 if no leader appears in time', async (t) => {
   const { replica, port } = await setUp(t, { parkForMs: 100 })
   replica.control.setState(WAITING)
   assert.match((await failure(port, `/announce?${query(1)}`, {}, 503)).reason, /no leader/)
 })
 
-test('a lease that has run out is no lease', async (t) => {
+test('holds requests while the lease is expired', async (t) => {
   const { replica, port, front } = await setUp(t)
   replica.control.setLeaseUntil(1)
-  const waits = announce({ port }, 1)
+  const pending = announce({ port }, 1)
   await until(() => front.counters().waitingNow === 1)
   replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
-  await waits
+  await pending
 })
 
-test('a client that leaves while its change waits is no trouble, and the change takes effect', async (t) => {
+test('applies a pending change after its client disconnects', async (t) => {
   const { replica, port, front } = await setUp(t)
   replica.outcome = null
   const socket = connect(port, '127.0.0.1')
@@ -287,7 +287,7 @@ test('a client that leaves while its change waits is no trouble, and the change 
   assert.deepEqual(ports(await announce({ port }, 2)), [7001])
 })
 
-test('stopping answers what waits and takes nothing new', async (t) => {
+test('on shutdown, completes pending requests and rejects new ones', async (t) => {
   const { replica, port, front } = await setUp(t)
   replica.outcome = null
   const parked = announce({ port }, 1)
@@ -305,7 +305,7 @@ test('stopping answers what waits and takes nothing new', async (t) => {
   await assert.rejects(get(port, '/livez'), { code: 'ECONNREFUSED' })
 })
 
-test('a taken port is named, with the option that moves it', async () => {
+test('the error for a port in use names the port and --http-port', async () => {
   await assert.rejects(setUp(null, { port: shared.port }), {
     name: 'HttpOpenError',
     code: 'EADDRINUSE',

@@ -1,5 +1,5 @@
-// The HTTP front end's shell: takes connections, gives each its turn, waits for outcomes, sweeps, stops.
-// Refuses: to decide anything about an announce (tracker.ts) or to know what replicates it.
+// The HTTP front end's server. It accepts connections, schedules them fairly, waits for commit outcomes,
+// enforces timeouts and shuts down gracefully. The announce logic is in tracker.ts.
 
 import type { Socket } from 'node:net'
 import type { Certificate } from '@skep/cli/certificates.ts'
@@ -10,98 +10,104 @@ import { Store } from '../swarm/store.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import { Control, monotonicMs } from '../threads/state.ts'
 import { Sweeper } from '../threads/sweeper.ts'
-import { type Asker, parseAddress, TrustedNetworks } from './address.ts'
+import { type ClientAddress, parseAddress, TrustedNetworks } from './address.ts'
 import { Calls, type CallsOptions } from './calls.ts'
 import { Connection } from './connection.ts'
 import { httpCounts } from './counters.ts'
-import { answerGeneral, type GeneralOptions } from './general.ts'
-import { Handed, type HandedShare, type WebSocketTaker, webSocketTicket } from './handed.ts'
+import { type GeneralOptions, handleGeneralRequest } from './general.ts'
+import { UpgradedConnection, type WebSocketHandler, type WebSocketShare, webSocketPasskey } from './handed.ts'
 import { Handshakes } from './handshakes.ts'
 import type { Head } from './head.ts'
-import { introduced } from './introduced.ts'
+import { readProxyPreamble } from './introduced.ts'
 import { Listeners } from './listeners.ts'
-import type { ConnectionOwner, GeneralAnswer, Other, Turner } from './owner.ts'
+import type { ConnectionOwner, Schedulable, SlowPathResult, UpgradeTarget } from './owner.ts'
 import type { PageSources } from './pages.ts'
-import { together } from './pages.ts'
-import { PlainRequest } from './plain.ts'
+import { singleFlight } from './pages.ts'
+import { FastPathParser } from './plain.ts'
 import { type Publish, Publisher } from './publisher.ts'
 import { httpResponse } from './reply.ts'
-import { type CallAnswer, type CallRequest, faultAnswer } from './service.ts'
+import { type CallRequest, type CallResponse, errorCallResponse } from './service.ts'
 import { Session } from './session.ts'
 import { HttpTracker } from './tracker.ts'
-import { MESSAGE_UNITS, type Place, Places, Turns, unitsOf } from './turns.ts'
+import { type AddressQuota, AddressQuotas, IterationBudget, MESSAGE_UNITS, unitsOf } from './turns.ts'
 import type { Waiter } from './waiter.ts'
 
-/** How often waiting requests are looked at, milliseconds. */
+/** Interval at which waiting requests are checked, in milliseconds. */
 const SWEEP_MS = 50
-/** Bytes held for all clients together: answers that they do not take, requests that wait for their turn. */
-const HELD_BYTES = 64 * 1024 * 1024
-/** One address may have one in so many of the connections. */
-const ADDRESS_PART = 4
-/** But always so many. */
-const ADDRESS_LEAST = 16
-/** From so many in a hundred of the connections on, those that are silent are ended sooner. */
-const SCARCE_PERCENT = 75
-/** Connections over the share of their address that may be told so at once; further ones are reset. */
-const CROWD_MOST = 64
-/** And how long they may take to hear it, milliseconds. */
-const CROWD_MS = 1000
-/** RFC 6797: for half a year. */
+/** Maximum number of bytes buffered for all clients together: unread responses and unprocessed requests. */
+const MAX_BUFFERED_BYTES = 64 * 1024 * 1024
+/** One address may use at most 1/ADDRESS_SHARE_DIVISOR of the connections. */
+const ADDRESS_SHARE_DIVISOR = 4
+/** Lower bound on the per-address connection limit. */
+const MIN_CONNECTIONS_PER_ADDRESS = 16
+/** Above this percentage of the connection limit, idle connections time out sooner. */
+const NEAR_LIMIT_PERCENT = 75
+/**
+ * Maximum number of concurrent connections that get a 503 for exceeding the per-address limit. Further ones
+ * are closed at once.
+ */
+const MAX_REJECTING = 64
+/** How long a rejected client has to read its error response, in milliseconds. */
+const REJECT_TIMEOUT_MS = 1000
+/** HTTP Strict Transport Security (RFC 6797) for 180 days. */
 const HSTS = { 'Strict-Transport-Security': 'max-age=15552000' }
-/** For a proxy's first word, and for a handshake, milliseconds. */
-const WAITING_MS = 10_000
-/** At a stop, how long HTTP/2 clients may take over the last answers, milliseconds. */
-const FAREWELL_MS = 1000
+/** Timeout for a PROXY protocol header and for a TLS handshake, in milliseconds. */
+const SETUP_TIMEOUT_MS = 10_000
+/** How long HTTP/2 clients have to read their last responses at shutdown, in milliseconds. */
+const SHUTDOWN_GRACE_MS = 1000
 
 export type HttpOptions = PageSources &
   Pick<CallsOptions, 'list' | 'cluster' | 'rightOf' | 'named'> & {
     /** Addresses to listen on. */
     readonly hosts: readonly string[]
-    /** TCP port; 0: any free one, the same on all hosts. */
+    /** TCP port. 0 picks a free port, the same on all hosts. */
     readonly port: number
     readonly store: StoreBuffers
     readonly control: SharedArrayBuffer
     readonly producer: ProducerBuffers
-    /** Longest wait for a leader or an outcome, milliseconds. */
+    /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
     readonly parkForMs: number
-    /** Requests that may wait for a leader at once. */
+    /** Maximum number of requests that wait for a leader. */
     readonly maxWaiting: number
     readonly maxConnections: number
-    /** `min interval` of the answers where the interval is longer, seconds; 0: none. */
+    /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
     readonly minIntervalSeconds: number
     readonly fullScrape: boolean
-    /** Changes a second from which on those who ask for most are held to a share; 0 or absent: never. */
+    /**
+     * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate
+     * limiting.
+     */
     readonly floodThreshold?: number
-    /** Who asks most is noted there (budget/talkers.ts). Absent: nowhere. */
+    /** Buffer for top-talker statistics (budget/talkers.ts). If absent, none are recorded. */
     readonly talkers?: SharedArrayBuffer
-    /** Networks whose word about a client's address is believed: addresses or CIDR blocks. */
+    /** Addresses or CIDR blocks of proxies that are trusted to report client addresses. */
     readonly trustedProxies: readonly string[]
-    /** A record of swarm/publications.ts goes into the log. */
+    /** Proposes a publication record (swarm/publications.ts) to the Raft log. */
     readonly publish: Publish
     readonly onError?: (error: unknown) => void
-    /** Absent: there are none. */
-    readonly webSockets?: WebSocketTaker
-    /** Absent: none is spoken. */
+    /** If absent, WebSockets are not supported. */
+    readonly webSockets?: WebSocketHandler
+    /** If absent or null, TLS is disabled. */
     readonly tls?: TlsOptions | null
   }
 
 export type TlsOptions = {
-  /** `required`: whoever comes without is sent to https. */
+  /** With `required`, plaintext requests are redirected to HTTPS. */
   readonly mode: 'optional' | 'required'
-  /** `value` is in force. */
+  /** `value` is the current certificate. It may be replaced at any time. */
   readonly certificate: { readonly value: Certificate }
-  /** Browsers are told to come by TLS alone from now on. */
+  /** If true, pages served over TLS have a Strict-Transport-Security header. */
   readonly hsts: boolean
 }
 
 export type HttpFrontEnd = {
   readonly port: number
-  /** The hosts really listened on: an address family that the machine lacks is left out. */
+  /** The hosts actually listened on. An address family that the machine lacks is skipped. */
   readonly hosts: readonly string[]
   counters(): Record<string, number>
-  /** Takes nothing new, answers what waits (at most `parkForMs`), closes every connection. */
+  /** Stops accepting requests, waits up to about `parkForMs` for pending ones, and closes all connections. */
   stop(): Promise<void>
-  /** Resolves if a listening socket fails after the start. */
+  /** Resolves if a listening socket fails after startup. */
   readonly failed: Promise<Error>
 }
 
@@ -111,11 +117,11 @@ export async function startHttp(options: HttpOptions): Promise<HttpFrontEnd> {
   return front
 }
 
-/** Whoever has a place here. */
-type Guest = {
-  readonly asker: Asker
-  readonly place: Place
-  sweep(nowMs: number, scarce: boolean): void
+/** Any open connection that counts against the limits. */
+type TrackedConnection = {
+  readonly asker: ClientAddress
+  readonly place: AddressQuota
+  sweep(nowMs: number, nearLimit: boolean): void
   farewell(): void
   close(): void
 }
@@ -123,23 +129,23 @@ type Guest = {
 class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   readonly tracker: HttpTracker
   readonly networks: TrustedNetworks
-  readonly plain = new PlainRequest()
-  readonly turns = new Turns()
+  readonly plain = new FastPathParser()
+  readonly turns = new IterationBudget()
   readonly failed: Promise<Error>
   readonly counts = httpCounts()
   private readonly options: HttpOptions
   private readonly control: Control
   private readonly generalOptions: GeneralOptions
   private readonly listeners: Listeners
-  private readonly places: Places
+  private readonly places: AddressQuotas
   private readonly handshakes = new Handshakes()
-  private readonly connections = new Set<Guest>()
+  private readonly connections = new Set<TrackedConnection>()
   private readonly securing: Securing | null
   private readonly calls: Calls
-  /** Connections that wait for their turn, in order. */
-  private queue: Turner[] = []
+  /** Connections that wait for their next time slice, in order. */
+  private queue: Schedulable[] = []
   private heldBytes = 0
-  private crowd = 0
+  private rejecting = 0
   private fail!: (error: Error) => void
   private sweeper: Sweeper | undefined
   private sweptMs = 0
@@ -152,7 +158,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.control = new Control(options.control)
     this.securing = options.tls ? new Securing(options.tls.certificate) : null
     this.networks = new TrustedNetworks(options.trustedProxies)
-    this.places = new Places(Math.max(ADDRESS_LEAST, Math.ceil(options.maxConnections / ADDRESS_PART)))
+    this.places = new AddressQuotas(
+      Math.max(MIN_CONNECTIONS_PER_ADDRESS, Math.ceil(options.maxConnections / ADDRESS_SHARE_DIVISOR)),
+    )
     this.listeners = new Listeners(options.hosts, options.port, (socket) => this.connected(socket))
     this.failed = new Promise((resolve) => {
       this.fail = resolve
@@ -172,8 +180,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     const onError = options.onError ?? (() => {})
     const pages = {
       ...options,
-      stats: together(async () => options.stats()),
-      metricsText: together(options.metricsText),
+      stats: singleFlight(async () => options.stats()),
+      metricsText: singleFlight(options.metricsText),
     }
     this.generalOptions = { tracker, counts, pages, onError }
   }
@@ -215,98 +223,101 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     }
     this.counts.connections++
     this.sweeper?.wake()
-    if (trusted) this.introduce(socket, asker)
+    if (trusted) this.readProxyHeader(socket, asker)
     else this.enter(socket, asker, false)
   }
 
-  /** A proxy may say first whose connection it is: then that client's address counts. */
-  private introduce(socket: Socket, asker: Asker): void {
+  /**
+   * Reads an optional PROXY protocol header from a trusted proxy. If it names a client, the connection counts
+   * as that client's.
+   */
+  private readProxyHeader(socket: Socket, asker: ClientAddress): void {
     const place = this.places.of(asker, true)
     this.places.enter(place, asker)
     const waiting = this.waiting(socket, asker, place)
     socket.on('error', () => socket.destroy())
-    introduced(socket, (said) => {
+    readProxyPreamble(socket, (preamble) => {
       this.left(waiting)
-      if (said === null) {
+      if (preamble === null) {
         this.counts.badRequests++
         socket.destroy()
         return
       }
-      if (said.rest.length > 0) socket.unshift(said.rest)
-      this.enter(socket, said.client ?? asker, said.client === null)
+      if (preamble.rest.length > 0) socket.unshift(preamble.rest)
+      this.enter(socket, preamble.client ?? asker, preamble.client === null)
     })
   }
 
-  /** A connection that nobody has taken yet keeps its place for a while. */
-  private waiting(socket: Socket, asker: Asker, place: Place): Guest {
+  /** Tracks a connection that has no protocol handler yet, and closes it after a timeout. */
+  private waiting(socket: Socket, asker: ClientAddress, place: AddressQuota): TrackedConnection {
     const since = monotonicMs()
     const close = (): void => void socket.destroy()
     const sweep = (nowMs: number): void => {
-      if (nowMs - since > WAITING_MS) close()
+      if (nowMs - since > SETUP_TIMEOUT_MS) close()
     }
-    const guest: Guest = { asker, place, sweep, farewell: close, close }
-    this.connections.add(guest)
-    return guest
+    const tracked: TrackedConnection = { asker, place, sweep, farewell: close, close }
+    this.connections.add(tracked)
+    return tracked
   }
 
-  private enter(socket: Socket, asker: Asker, trusted: boolean): void {
-    // Of a proxy's clients each is looked at by itself.
+  private enter(socket: Socket, asker: ClientAddress, trusted: boolean): void {
+    // Clients behind a trusted proxy are checked per request instead.
     if (!trusted && this.denied.denies(asker.v6, asker.words)) {
       this.deny(socket)
       return
     }
     const place = this.places.of(asker, trusted)
     if (place.open >= place.most) {
-      this.turnAway(socket)
+      this.rejectOverLimit(socket)
       return
     }
     this.places.enter(place, asker)
     const visitor = { asker, trusted, place, secure: false }
     this.connections.add(new Connection(socket, visitor, this, monotonicMs()))
-    // What has come already is taken first: closing the listener would reset it.
-    if (this.connections.size >= this.options.maxConnections) setImmediate(this.refuseMore)
+    // Accept the connections that are already queued first, because closing the listener would reset them.
+    if (this.connections.size >= this.options.maxConnections) setImmediate(this.suspendAccepting)
   }
 
-  /** Whoever is denied is worth no answer. */
+  /** Resets a connection from a denied network without a response. */
   private deny(socket: Socket): void {
     this.counts.deniedNetwork++
     socket.on('error', () => {})
     socket.resetAndDestroy()
   }
 
-  private readonly refuseMore = (): void => {
+  private readonly suspendAccepting = (): void => {
     if (this.connections.size < this.options.maxConnections || this.stopped) return
     if (this.listeners.suspend()) this.counts.connectionsRefused++
   }
 
-  /** An address has its share: who comes from it too is told that it is busy here. */
-  private turnAway(socket: Socket): void {
+  /** Responds with 503 to a connection over its address's limit. */
+  private rejectOverLimit(socket: Socket): void {
     this.counts.connectionsCrowded++
     socket.on('error', () => {})
-    if (this.crowd >= CROWD_MOST) {
+    if (this.rejecting >= MAX_REJECTING) {
       socket.destroy()
       return
     }
-    this.crowd++
-    socket.once('close', () => this.crowd--)
+    this.rejecting++
+    socket.once('close', () => this.rejecting--)
     this.tracker.crowded()
     this.refuse(socket)
   }
 
-  /** As the tracker has it. */
+  /** Sends the tracker's current failure response and closes the connection. */
   private refuse(socket: Socket): void {
     socket.on('error', () => {})
-    socket.setTimeout(CROWD_MS, () => socket.destroy())
+    socket.setTimeout(REJECT_TIMEOUT_MS, () => socket.destroy())
     socket.resume()
     socket.end(httpResponse(this.tracker.status, this.tracker.body, true), 'latin1')
   }
 
-  handshake(place: Place, go: () => void): void {
-    this.handshakes.begin(place, go)
+  handshake(place: AddressQuota, start: () => void): void {
+    this.handshakes.begin(place, start)
     this.worked()
   }
 
-  upgrade(connection: Connection, socket: Socket, rest: string, to: Other): void {
+  upgrade(connection: Connection, socket: Socket, rest: string, to: UpgradeTarget): void {
     this.connections.delete(connection)
     if (to === 'tls') this.secure(connection, socket, rest)
     else if (to === 'http2') {
@@ -315,68 +326,73 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     } else this.webSocket(connection, socket, to, rest)
   }
 
-  /** The certificate that is in force now stays that of this connection. */
+  /**
+   * Performs the TLS handshake. The connection keeps the current certificate even if that is replaced later.
+   */
   private secure({ asker, place, trusted }: Connection, socket: Socket, hello: string): void {
-    const shaking = this.waiting(socket, asker, place)
+    const handshaking = this.waiting(socket, asker, place)
     this.counts.tls++
     this.securing!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
       if (secured === null) {
         this.counts.tlsFailed++
-        this.left(shaking)
+        this.left(handshaking)
         return
       }
-      this.connections.delete(shaking)
+      this.connections.delete(handshaking)
       const visitor = { asker, place, trusted, secure: true }
       this.connections.add(new Connection(secured, visitor, this, monotonicMs()))
     })
   }
 
-  /** A client behind a trusted proxy has a place of its own, too. */
+  /**
+   * Hands off a WebSocket. Behind a trusted proxy, it also counts against the limit of the forwarded client
+   * address.
+   */
   private webSocket({ asker, place, trusted }: Connection, socket: Socket, head: Head, rest: string): void {
     const client = trusted ? this.networks.client(head.forwardedFor) : null
     const own = client === null ? null : this.places.of(client, false)
-    const handed = new Handed(socket, place, asker, (it) => {
+    const upgraded = new UpgradedConnection(socket, place, asker, (it) => {
       if (own !== null) this.places.leave(own, client!)
       this.left(it)
     })
-    this.connections.add(handed)
+    this.connections.add(upgraded)
     if (own !== null) this.places.enter(own, client!)
     if (client !== null && this.denied.denies(client.v6, client.words)) this.deny(socket)
     else if (trusted && own === null) {
       this.tracker.nobody()
       this.refuse(socket)
-    } else if (own !== null && own.open > own.most) this.turnAway(socket)
+    } else if (own !== null && own.open > own.most) this.rejectOverLimit(socket)
     else {
       this.counts.webSockets++
-      const request = { ...head, ticket: webSocketTicket(head) }
+      const request = { ...head, ticket: webSocketPasskey(head) }
       const share = this.shareOf(own ?? place, client ?? asker)
       this.options.webSockets!(socket, request, Buffer.from(rest, 'latin1'), share)
     }
   }
 
-  private shareOf(place: Place, from: Asker): HandedShare {
+  private shareOf(place: AddressQuota, from: ClientAddress): WebSocketShare {
     const { turns } = this
     return {
       from,
       room: () => turns.roomFor(place),
-      use: (asked, answered) => {
-        turns.use(place, MESSAGE_UNITS + unitsOf(asked, answered))
+      use: (requestBytes, responseBytes) => {
+        turns.use(place, MESSAGE_UNITS + unitsOf(requestBytes, responseBytes))
         this.worked()
       },
-      later: (turner) => {
-        this.later(turner)
+      later: (task) => {
+        this.later(task)
         this.worked()
       },
     }
   }
 
-  async call(request: CallRequest): Promise<CallAnswer> {
+  async call(request: CallRequest): Promise<CallResponse> {
     this.counts.calls++
     try {
       return await this.calls.answer(request)
     } catch (error) {
       this.generalOptions.onError(error)
-      return faultAnswer(500, 'internal', 'this call could not be answered; the log says why')
+      return errorCallResponse(500, 'internal', 'this call could not be answered; the log says why')
     }
   }
 
@@ -388,41 +404,47 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.calls.now += more
   }
 
-  left(connection: Guest): void {
+  left(connection: TrackedConnection): void {
     this.connections.delete(connection)
     this.places.leave(connection.place, connection.asker)
-    this.takeMore()
+    this.resumeAccepting()
   }
 
-  /** With some room to spare, so that the listener does not come and go with each connection. */
-  private takeMore(): void {
+  /**
+   * Resumes listening once some slots are free. The margin keeps the listener from reopening for every closed
+   * connection.
+   */
+  private resumeAccepting(): void {
     if (!this.listeners.suspended) return
     const { maxConnections } = this.options
     const spare = Math.max(1, maxConnections >> 6)
     if (!this.stopped && this.connections.size <= maxConnections - spare) void this.listeners.resume()
   }
 
-  general(head: Head, asker: Asker | null, waiter: Waiter, nowMs: number): GeneralAnswer {
-    return answerGeneral(head, asker, waiter, nowMs, this.generalOptions)
+  general(head: Head, asker: ClientAddress | null, waiter: Waiter, nowMs: number): SlowPathResult {
+    return handleGeneralRequest(head, asker, waiter, nowMs, this.generalOptions)
   }
 
   hold(bytes: number): boolean {
     this.heldBytes += bytes
-    return this.heldBytes <= HELD_BYTES
+    return this.heldBytes <= MAX_BUFFERED_BYTES
   }
 
-  later(turner: Turner): void {
-    this.queue.push(turner)
+  later(task: Schedulable): void {
+    this.queue.push(task)
   }
 
-  /** Once an event loop turn with requests. */
+  /** Schedules the end-of-iteration work, at most once per event loop iteration. */
   worked(): void {
     if (this.turning) return
     this.turning = true
     setImmediate(this.endTurn)
   }
 
-  /** Publishes the turn's changes together, then waits for their outcomes; who had no room has it now. */
+  /**
+   * Runs the queued connections, publishes the iteration's changes as one batch, and waits for their
+   * outcomes.
+   */
   private readonly endTurn = (): void => {
     this.turning = false
     this.turns.next()
@@ -439,7 +461,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tracker.pending.await(this.drain)
   }
 
-  /** Outcomes came. True: some answers must be tried again. */
+  /** Processes the outcomes that have arrived. Returns true if some responses must be retried. */
   private readonly drain = (): boolean => {
     this.tracker.drain()
     if (this.tracker.pending.unpublished) this.worked()
@@ -457,9 +479,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private sweepConnections(now: number): void {
     this.sweptMs = now
     this.denied.refresh()
-    const scarce = this.connections.size * 100 > this.options.maxConnections * SCARCE_PERCENT
-    for (const connection of this.connections) connection.sweep(now, scarce)
-    this.takeMore()
+    const nearLimit = this.connections.size * 100 > this.options.maxConnections * NEAR_LIMIT_PERCENT
+    for (const connection of this.connections) connection.sweep(now, nearLimit)
+    this.resumeAccepting()
   }
 
   counters(): Record<string, number> {
@@ -483,10 +505,10 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     while ((this.tracker.pending.size > 0 || this.calls.now > 0) && monotonicMs() < until)
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
     this.sweeper?.stop()
-    // Answers just written get a turn to leave.
+    // Give the last responses one event loop iteration to be flushed.
     await new Promise((resolve) => setImmediate(resolve))
     for (const connection of this.connections) connection.farewell()
-    const leaving = monotonicMs() + FAREWELL_MS
+    const leaving = monotonicMs() + SHUTDOWN_GRACE_MS
     while ([...this.connections].some((each) => each instanceof Session) && monotonicMs() < leaving)
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
     for (const connection of this.connections) connection.close()

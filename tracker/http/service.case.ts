@@ -1,5 +1,5 @@
-// The typed service as clients see it, by each of its protocols: who calls, and with which token.
-// Refuses: to list swarms, unless a test brings what does.
+// Test helpers that call the Tracker RPC service over each protocol, from chosen addresses and with chosen
+// tokens. Listing swarms works only if the test supplies a `list` handler.
 
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
@@ -10,7 +10,7 @@ import { hash, setUp } from './client.case.ts'
 import type { LocalReplicaOptions } from './local.case.ts'
 import type { HttpOptions } from './server.ts'
 
-export const WAYS: { readonly [way: string]: (baseUrl: string) => Transport } = {
+export const RPC_TRANSPORTS: { readonly [transport: string]: (baseUrl: string) => Transport } = {
   'Connect in JSON over HTTP/1.1': (baseUrl) =>
     createConnectTransport({ baseUrl, httpVersion: '1.1', useBinaryFormat: false }),
   'Connect in binary over HTTP/2': (baseUrl) => createConnectTransport({ baseUrl, httpVersion: '2' }),
@@ -18,18 +18,18 @@ export const WAYS: { readonly [way: string]: (baseUrl: string) => Transport } = 
   gRPC: (baseUrl) => createGrpcTransport({ baseUrl }),
 }
 
-export const READS = { authorization: 'Bearer reads' }
-export const WRITES = { authorization: 'Bearer writes' }
+export const READ_TOKEN_HEADERS = { authorization: 'Bearer reads' }
+export const WRITE_TOKEN_HEADERS = { authorization: 'Bearer writes' }
 type Headers = Record<string, string>
 
 export async function service(
   t: TestContext,
-  way: string,
+  transport: string,
   local: LocalReplicaOptions = {},
   http: Partial<HttpOptions> = {},
 ) {
   const setup = await setUp(t, { trustedProxies: ['127.0.0.1'], ...http }, local)
-  const client = createClient(Tracker, WAYS[way]!(`http://127.0.0.1:${setup.port}`))
+  const client = createClient(Tracker, RPC_TRANSPORTS[transport]!(`http://127.0.0.1:${setup.port}`))
   const from = (n: number) => ({ 'x-forwarded-for': `8.8.8.${n}` })
   const publish = (n: number, name: string, headers: Headers = {}, infoHash = hash(n)) =>
     client.publish(
@@ -39,9 +39,9 @@ export async function service(
   return { ...setup, client, publish, from }
 }
 
-/** Code and sentence of an error. */
-export const refused = async (answer: Promise<unknown>): Promise<string> => {
-  const error = await answer.then(
+/** Awaits a call that must fail and returns its error as "Code: message". */
+export const rpcErrorOf = async (call: Promise<unknown>): Promise<string> => {
+  const error = await call.then(
     () => assert.fail('was answered'),
     (cause) => ConnectError.from(cause),
   )

@@ -1,6 +1,6 @@
-// The typed service's protocols: a call from its bytes to its bytes by ConnectRPC, whichever of them and
-// whichever version of HTTP it came by. Refuses: rules (calls.ts and who it hands over to), sockets
-// (connection.ts, session.ts), requests that the schema does not allow, unknown fields in JSON.
+// Runs RPCs through ConnectRPC, from request bytes to response bytes, for the gRPC, gRPC-Web and Connect
+// protocols over any HTTP version. Rejects requests that violate the schema, and unknown fields in JSON. The
+// handlers are in calls.ts, and sockets are in connection.ts and session.ts.
 
 import { type DescMessage, fromBinary, type Message } from '@bufbuild/protobuf'
 import { createValidator, violationsToProto } from '@bufbuild/protovalidate'
@@ -16,50 +16,52 @@ import {
 import type { UniversalHandler } from '@connectrpc/connect/protocol'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import type { Asker } from './address.ts'
+import type { ClientAddress } from './address.ts'
 
-/** Every call's path begins so. */
-export const CALLS = `/${Tracker.typeName}/`
-/** Those of the control API, which go on to it. */
-export const CLUSTER_CALLS = `/${Cluster.typeName}/`
-export const isCall = (path: string): boolean => path.startsWith(CALLS) || path.startsWith(CLUSTER_CALLS)
-/** Largest request, bytes: 256 info_hashes in hex digits are 11 KiB of JSON. */
-export const CALL_MOST_BYTES = 16 * 1024
+/** Path prefix of the Tracker service's RPCs. */
+export const TRACKER_RPC_PREFIX = `/${Tracker.typeName}/`
+/** Path prefix of the control API's RPCs, which are forwarded to it. */
+export const CLUSTER_RPC_PREFIX = `/${Cluster.typeName}/`
+export const isCall = (path: string): boolean =>
+  path.startsWith(TRACKER_RPC_PREFIX) || path.startsWith(CLUSTER_RPC_PREFIX)
+/** Maximum request size in bytes. A scrape of 256 hex info_hashes takes 11 KiB of JSON. */
+export const MAX_CALL_BYTES = 16 * 1024
 
 export type CallRequest = {
   readonly httpVersion: string
   readonly method: string
-  /** Without the query. */
+  /** The path without the query. */
   readonly path: string
   readonly fields: readonly (readonly [string, string])[]
   readonly body: Uint8Array<ArrayBuffer>
-  /** Null: nobody knows who it is. */
-  readonly asker: Asker | null
-  /** It came by TLS, also where a proxy that is believed says so. */
+  /** The client's address. Null if a trusted proxy did not report it. */
+  readonly asker: ClientAddress | null
+  /** True if the request used TLS, directly or according to a trusted proxy. */
   readonly secure?: boolean
-  /** Aborted when the client is gone. */
+  /** Aborted when the client disconnects. */
   readonly signal: AbortSignal
 }
 
-export const cameSecure = (
+export const arrivedOverTls = (
   { secure, trusted }: { readonly secure: boolean; readonly trusted: boolean },
   fields: CallRequest['fields'],
 ): boolean =>
   secure || (trusted && fields.some(([name, value]) => name === 'x-forwarded-proto' && value === 'https'))
 
-type Answer<Body> = {
+type RpcResponse<Body> = {
   readonly status: number
   readonly header: Headers
   readonly body: Body
-  /** Null: none, as in all but gRPC. It is whole when the body is. */
+  /** The trailers, which are complete once the body has ended. Null for every protocol except gRPC. */
   readonly trailer: Headers | null
 }
-export type WholeAnswer = Answer<Uint8Array<ArrayBuffer>>
-/** The body comes in pieces, each made when it is asked for. */
-export type StreamAnswer = Answer<AsyncIterable<Uint8Array<ArrayBuffer>>>
-export type CallAnswer = WholeAnswer | StreamAnswer
+export type UnaryCallResponse = RpcResponse<Uint8Array<ArrayBuffer>>
+/** A streaming response. Each chunk is produced on demand. */
+export type StreamCallResponse = RpcResponse<AsyncIterable<Uint8Array<ArrayBuffer>>>
+export type CallResponse = UnaryCallResponse | StreamCallResponse
 
-export const isStream = (answer: CallAnswer): answer is StreamAnswer => !(answer.body instanceof Uint8Array)
+export const isStream = (answer: CallResponse): answer is StreamCallResponse =>
+  !(answer.body instanceof Uint8Array)
 
 export class Service {
   private readonly handlers = new Map<string, UniversalHandler>()
@@ -67,46 +69,54 @@ export class Service {
   constructor(routes: (router: ConnectRouter) => void) {
     const router = createConnectRouter({
       interceptors: [validated()],
-      readMaxBytes: CALL_MOST_BYTES,
+      readMaxBytes: MAX_CALL_BYTES,
       jsonOptions: { ignoreUnknownFields: false, alwaysEmitImplicit: true },
     })
     routes(router)
     for (const handler of router.handlers) this.handlers.set(handler.requestPath, handler)
   }
 
-  async answer(request: CallRequest, context: ContextValues = createContextValues()): Promise<CallAnswer> {
+  async answer(request: CallRequest, context: ContextValues = createContextValues()): Promise<CallResponse> {
     const { httpVersion, method, path, fields, body, signal } = request
     const handler = this.handlers.get(path)
-    if (handler === undefined) return faultAnswer(404, 'unimplemented', `there is no ${path}`)
+    if (handler === undefined) return errorCallResponse(404, 'unimplemented', `there is no ${path}`)
     const header = new Headers()
     try {
       for (const [name, value] of fields) if (!name.startsWith(':')) header.append(name, value)
     } catch {
-      return faultAnswer(400, 'invalid_argument', 'a header cannot be read')
+      return errorCallResponse(400, 'invalid_argument', 'a header cannot be read')
     }
     const type = header.get('content-type') ?? ''
     if (httpVersion === '1.1' && /^application\/grpc(?!-web)/i.test(type))
-      return faultAnswer(505, 'unimplemented', 'gRPC needs HTTP/2: HTTP/1.1 has gRPC-Web and JSON')
+      return errorCallResponse(505, 'unimplemented', 'gRPC needs HTTP/2: HTTP/1.1 has gRPC-Web and JSON')
     const { status, ...rest } = await handler({
       ...{ httpVersion, method, header, signal, url: `http://tracker${path}` },
       body: once(body),
       contextValues: context,
     })
-    const [told, trailer] = [rest.header ?? new Headers(), rest.trailer ?? null]
+    const [responseHeader, trailer] = [rest.header ?? new Headers(), rest.trailer ?? null]
     if (handler.method.methodKind === 'server_streaming' && rest.body !== undefined)
-      return { status, header: told, body: rest.body as AsyncIterable<Uint8Array<ArrayBuffer>>, trailer }
+      return {
+        status,
+        header: responseHeader,
+        body: rest.body as AsyncIterable<Uint8Array<ArrayBuffer>>,
+        trailer,
+      }
     const chunks: Uint8Array[] = []
     if (rest.body !== undefined) for await (const chunk of rest.body) chunks.push(chunk)
     const whole = Buffer.concat(chunks)
-    // Connect takes a message that is none for a fault of its own; gRPC's status for that is INTERNAL, too.
+    // Connect reports malformed protobuf as an internal error, so convert it to a client error. In gRPC,
+    // INTERNAL is the standard status for it.
     if (status === 500 && type === 'application/proto' && !isMessage(handler.method.input, body))
-      return faultAnswer(400, 'invalid_argument', `the body is no ${handler.method.input.name}`)
-    return { status, header: told, body: whole, trailer }
+      return errorCallResponse(400, 'invalid_argument', `the body is no ${handler.method.input.name}`)
+    return { status, header: responseHeader, body: whole, trailer }
   }
 }
 
-/** An error that no protocol has been chosen for, as Connect writes them. */
-export const faultAnswer = (status: number, code: string, message: string): WholeAnswer => ({
+/**
+ * Returns an error response in Connect's JSON format, for errors that occur before a protocol is selected.
+ */
+export const errorCallResponse = (status: number, code: string, message: string): UnaryCallResponse => ({
   status,
   header: new Headers({ 'content-type': 'application/json' }),
   body: Buffer.from(JSON.stringify({ code, message })),
@@ -133,8 +143,9 @@ type Hashes = {
 }
 
 /**
- * In JSON bytes are base64, and 40 hex digits happen to be the base64 of 30 bytes: those are taken for the
- * hash that they spell. What is no hex then is still not 20 bytes, and refused by the schema.
+ * Lets JSON clients send IDs in hex. JSON decodes bytes as base64, so 40 hex digits arrive as 30 bytes, and
+ * these are converted to the 20 bytes that the digits spell. Any other 30-byte value is rejected by schema
+ * validation.
  */
 function unhex(message: Hashes): void {
   if (message.infoHash !== undefined) message.infoHash = unhexed(message.infoHash)
@@ -145,39 +156,42 @@ function unhex(message: Hashes): void {
 function unhexed(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
   if (bytes.length !== 30) return bytes
   const digits = Buffer.from(bytes).toString('base64')
-  // Bytes of their own, as a decoder makes them: a small Buffer is a piece of a larger one.
+  // Copy into a separate array, as a decoder would. A small Buffer is a view of a shared pool.
   return /^[0-9a-f]{40}$/i.test(digits) ? new Uint8Array(Buffer.from(digits, 'hex')) : bytes
 }
 
-/** By the rules in the schema; every fault with the path of its field. */
+/**
+ * Returns an interceptor that validates requests against the schema's rules. The error lists each violation
+ * with its field path.
+ */
 function validated(): Interceptor {
   const validator = createValidator()
   return (next) => (request) => {
     const { input } = request.method
     const json = /json/i.test(request.header.get('content-type') ?? '')
-    const look = (message: Message): void => {
+    const validate = (message: Message): void => {
       if (json) unhex(message as Hashes)
       const result = validator.validate(input, message)
       if (result.kind === 'valid') return
       if (result.kind === 'error') throw new ConnectError(String(result.error), Code.Internal)
       const [value, desc] = violationsToProto(result.violations)
       const [first, ...more] = result.violations
-      const sentence = `${first}${more.length === 0 ? '' : ` and ${more.length} more`}`
-      throw new ConnectError(sentence, Code.InvalidArgument, undefined, [{ desc, value }])
+      const summary = `${first}${more.length === 0 ? '' : ` and ${more.length} more`}`
+      throw new ConnectError(summary, Code.InvalidArgument, undefined, [{ desc, value }])
     }
-    if (request.stream) return next({ ...request, message: each(request.message, look) })
-    look(request.message)
+    if (request.stream) return next({ ...request, message: each(request.message, validate) })
+    validate(request.message)
     return next(request)
   }
 }
 
-/** The same messages, each looked at before it goes on. */
+/** Yields each message after passing it to `validate`. */
 async function* each(
   messages: AsyncIterable<Message>,
-  look: (message: Message) => void,
+  validate: (message: Message) => void,
 ): AsyncGenerator<Message> {
   for await (const message of messages) {
-    look(message)
+    validate(message)
     yield message
   }
 }

@@ -1,4 +1,4 @@
-// HTTP/2 without TLS on the port of HTTP/1.1: the same pages and announces, its bounds, its end.
+// Tests cleartext HTTP/2 on the HTTP/1.1 port: pages, announces, limits, timeouts and shutdown.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -10,7 +10,7 @@ import { monotonicMs } from '../threads/state.ts'
 import { get, hash, query, setUp, until } from './client.case.ts'
 import type { Session } from './session.ts'
 
-async function ask(session: ClientHttp2Session, path: string, method = 'GET') {
+async function send(session: ClientHttp2Session, path: string, method = 'GET') {
   const stream = session.request({ ':method': method, ':path': path })
   const chunks: Buffer[] = []
   stream.on('data', (chunk: Buffer) => chunks.push(chunk))
@@ -19,12 +19,12 @@ async function ask(session: ClientHttp2Session, path: string, method = 'GET') {
   return { status: headers[':status'] as number, headers, body: Buffer.concat(chunks) }
 }
 
-test('announces and pages by HTTP/2, one after another and many at once', async (t) => {
+test('serves sequential and concurrent announces and pages over HTTP/2', async (t) => {
   const { port } = await setUp(t)
   const session = connectHttp2(`http://127.0.0.1:${port}`)
-  const join = await ask(session, `/announce?${query(1)}`)
+  const join = await send(session, `/announce?${query(1)}`)
   assert.equal(join.status, 200)
-  const all = await Promise.all(Array.from({ length: 90 }, () => ask(session, `/announce?${query(2)}`)))
+  const all = await Promise.all(Array.from({ length: 90 }, () => send(session, `/announce?${query(2)}`)))
   for (const { body } of all) {
     const reply = strictAnnounceReply(body)
     assert(reply.kind === 'announce')
@@ -39,15 +39,15 @@ test('announces and pages by HTTP/2, one after another and many at once', async 
     ['/metrics', 200],
     ['/nothing', 404],
   ] as const)
-    assert.equal((await ask(session, path)).status, status)
-  assert.equal((await ask(session, '/stats')).headers['x-content-type-options'], 'nosniff')
-  assert.equal((await ask(session, '/stats', 'DELETE')).status, 405)
-  assert.equal((await ask(session, '/readyz', 'HEAD')).body.length, 0)
-  assert.equal((await ask(session, `/announce?${'a'.repeat(9000)}`)).status, 414)
+    assert.equal((await send(session, path)).status, status)
+  assert.equal((await send(session, '/stats')).headers['x-content-type-options'], 'nosniff')
+  assert.equal((await send(session, '/stats', 'DELETE')).status, 405)
+  assert.equal((await send(session, '/readyz', 'HEAD')).body.length, 0)
+  assert.equal((await send(session, `/announce?${'a'.repeat(9000)}`)).status, 414)
   session.close()
 })
 
-test('the first bytes may come one by one', async (t) => {
+test('detects an HTTP/2 preface that arrives one byte at a time', async (t) => {
   const { port, front } = await setUp(t)
   const socket = connect(port, '127.0.0.1')
   await once(socket, 'connect')
@@ -64,14 +64,14 @@ test('the first bytes may come one by one', async (t) => {
   socket.destroy()
 })
 
-test('HTTP/2 connections count among those of their address, and leave room when they end', async (t) => {
+test('counts HTTP/2 connections against the limit and releases them on close', async (t) => {
   const { port, front } = await setUp(t, { maxConnections: 16 })
   const sessions: ClientHttp2Session[] = []
   for (let n = 0; n < 15; n++) {
     const session = connectHttp2(`http://127.0.0.1:${port}`)
     session.on('error', () => {})
     sessions.push(session)
-    await ask(session, '/livez')
+    await send(session, '/livez')
   }
   assert.equal(front.counters().connectionsNow, 15)
   for (const session of sessions) session.destroy()
@@ -79,21 +79,21 @@ test('HTTP/2 connections count among those of their address, and leave room when
   assert.equal((await get(port, '/livez')).status, 200)
 })
 
-test('streams over the limit of a connection are refused, and those within it are served', async (t) => {
+test('advertises a limit of 100 streams and serves that many at once', async (t) => {
   const { port, replica, front } = await setUp(t)
   replica.outcome = null
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const [settings] = await once(session, 'remoteSettings')
   assert.equal(settings.maxConcurrentStreams, 100)
-  const waits = Array.from({ length: 100 }, (_, n) => ask(session, `/announce?${query(n)}`))
+  const pending = Array.from({ length: 100 }, (_, n) => send(session, `/announce?${query(n)}`))
   await until(() => front.counters().parkedNow === 100)
   replica.outcome = 1
   replica.turn()
-  for (const { status } of await Promise.all(waits)) assert.equal(status, 200)
+  for (const { status } of await Promise.all(pending)) assert.equal(status, 200)
   session.close()
 })
 
-test('a client that resets its requests leaves nothing behind', async (t) => {
+test('releases all state of streams that the client resets', async (t) => {
   const { port, replica, front } = await setUp(t)
   replica.outcome = null
   const session = connectHttp2(`http://127.0.0.1:${port}`)
@@ -103,7 +103,7 @@ test('a client that resets its requests leaves nothing behind', async (t) => {
     await until(() => front.counters().parkedNow === n + 1)
     stream.close(constants.NGHTTP2_CANCEL)
   }
-  const last = ask(session, `/announce?${query(99, { infoHash: hash(9) })}`)
+  const last = send(session, `/announce?${query(99, { infoHash: hash(9) })}`)
   await until(() => front.counters().parkedNow === 21)
   replica.outcome = 1
   replica.turn()
@@ -112,22 +112,22 @@ test('a client that resets its requests leaves nothing behind', async (t) => {
   session.close()
 })
 
-test('a stop answers what waits, and then ends the connection', async (t) => {
+test('on shutdown, completes pending requests and then closes the connection', async (t) => {
   const { port, replica, front } = await setUp(t)
   replica.outcome = null
   const session = connectHttp2(`http://127.0.0.1:${port}`)
-  const waits = ask(session, `/announce?${query(1)}`)
+  const pending = send(session, `/announce?${query(1)}`)
   await until(() => front.counters().parkedNow === 1)
   const closed = once(session, 'close')
   const stopped = front.stop()
   replica.outcome = 1
   replica.turn()
-  assert.equal((await waits).status, 200)
+  assert.equal((await pending).status, 200)
   await stopped
   await closed
 })
 
-test('what is no HTTP/2 after its first bytes ends the connection, and only that', async (t) => {
+test('closes only the affected connection when malformed data follows the preface', async (t) => {
   const { port, front } = await setUp(t)
   const socket = connect(port, '127.0.0.1')
   socket.on('error', () => {})
@@ -138,35 +138,35 @@ test('what is no HTTP/2 after its first bytes ends the connection, and only that
   assert.equal((await get(port, '/livez')).status, 200)
 })
 
-/** As the sweep of each second does, `ms` from now. */
-function sweepAfter(front: object, ms: number, scarce = false): void {
+/** Runs the periodic timeout check as if `ms` milliseconds had passed. */
+function sweepAfter(front: object, ms: number, nearLimit = false): void {
   const { connections } = front as { connections: Set<Session> }
-  for (const each of connections) each.sweep(monotonicMs() + ms, scarce)
+  for (const each of connections) each.sweep(monotonicMs() + ms, nearLimit)
 }
 
-for (const [name, requests, scarce, stays, ends] of [
+for (const [name, requests, nearLimit, stays, ends] of [
   ['after a request: in a minute', 1, false, 59_000, 61_000],
   ['before its first request: sooner', 0, false, 9000, 11_000],
   ['while connections are scarce: much sooner', 1, true, 4500, 5500],
 ] as const)
-  test(`an HTTP/2 connection without a request is told to come again, ${name}`, async (t) => {
+  test(`sends GOAWAY to an idle HTTP/2 connection ${name}`, async (t) => {
     const { port, front } = await setUp(t)
     const session = connectHttp2(`http://127.0.0.1:${port}`)
     await once(session, 'remoteSettings')
-    for (let n = 0; n < requests; n++) assert.equal((await ask(session, '/livez')).status, 200)
+    for (let n = 0; n < requests; n++) assert.equal((await send(session, '/livez')).status, 200)
     await until(() => front.counters().sessions === 1)
-    sweepAfter(front, stays, scarce)
+    sweepAfter(front, stays, nearLimit)
     assert.equal(front.counters().sessionsTimedOut, 0)
     const away = once(session, 'goaway')
     const closed = once(session, 'close')
-    sweepAfter(front, ends, scarce)
+    sweepAfter(front, ends, nearLimit)
     assert.equal((await away)[0], constants.NGHTTP2_NO_ERROR)
     await closed
     assert.equal(front.counters().sessionsTimedOut, 1)
     await until(() => front.counters().connectionsNow === 0)
   })
 
-test('a connection that was told to come again and does not go is cut off', async (t) => {
+test('closes a connection that stays open after GOAWAY', async (t) => {
   const { port, front } = await setUp(t)
   const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true })
   socket.write(Buffer.from('505249202a20485454502f322e300d0a0d0a534d0d0a0d0a000000040000000000', 'hex'))
@@ -179,21 +179,21 @@ test('a connection that was told to come again and does not go is cut off', asyn
   socket.destroy()
 })
 
-test('a request that does not arrive whole is reset, and the others of its connection go on', async (t) => {
+test("resets a stream whose request times out and keeps serving the connection's other streams", async (t) => {
   const { port, replica, front } = await setUp(t)
   replica.outcome = null
   const session = connectHttp2(`http://127.0.0.1:${port}`)
-  const late = session.request({ ':method': 'POST', ':path': '/skep.tracker.v1.Tracker/Announce' })
-  late.on('error', () => {})
-  late.write('{')
-  const parked = ask(session, `/announce?${query(1)}`)
+  const incomplete = session.request({ ':method': 'POST', ':path': '/skep.tracker.v1.Tracker/Announce' })
+  incomplete.on('error', () => {})
+  incomplete.write('{')
+  const parked = send(session, `/announce?${query(1)}`)
   await until(() => front.counters().parkedNow === 1)
   sweepAfter(front, 9000)
   assert.equal(front.counters().streamsTimedOut, 0)
-  const closed = once(late, 'close')
+  const closed = once(incomplete, 'close')
   sweepAfter(front, 11_000)
   await closed
-  assert.equal(late.rstCode, constants.NGHTTP2_CANCEL)
+  assert.equal(incomplete.rstCode, constants.NGHTTP2_CANCEL)
   assert.deepEqual([front.counters().streamsTimedOut, front.counters().sessionsTimedOut], [1, 0])
   replica.outcome = 1
   replica.turn()
@@ -201,9 +201,9 @@ test('a request that does not arrive whole is reset, and the others of its conne
   session.close()
 })
 
-test('a client that does not take its answer is cut off, and holds nothing after it', async (t) => {
+test('disconnects a client that does not read its response and releases the buffered bytes', async (t) => {
   const { port, front } = await setUp(t)
-  // No byte of any answer may be sent until the client says so, and it never does.
+  // With a flow-control window of 0, the server can never send a response body.
   const session = connectHttp2(`http://127.0.0.1:${port}`, { settings: { initialWindowSize: 0 } })
   session.on('error', () => {})
   const stream = session.request({ ':path': '/metrics' })
@@ -221,23 +221,23 @@ test('a client that does not take its answer is cut off, and holds nothing after
   assert.equal((front as unknown as { heldBytes: number }).heldBytes, 0)
 })
 
-test('a client that went without a goodbye leaves its place at once, not when its time is up', async (t) => {
+test('releases a connection at once when the client closes it without GOAWAY', async (t) => {
   const { port, front } = await setUp(t)
   const preface = Buffer.from('505249202a20485454502f322e300d0a0d0a534d0d0a0d0a000000040000000000', 'hex')
-  for (const way of ['destroy', 'end', 'resetAndDestroy'] as const) {
+  for (const closeMethod of ['destroy', 'end', 'resetAndDestroy'] as const) {
     const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true })
     socket.on('error', () => {})
     socket.write(preface)
     await once(socket, 'data')
     assert.equal(front.counters().connectionsNow, 1)
-    socket[way]()
+    socket[closeMethod]()
     await until(() => front.counters().connectionsNow === 0)
     socket.destroy()
   }
   assert.equal(front.counters().sessionsTimedOut, 0)
 })
 
-test('a client that has said all it will say still gets its answer', async (t) => {
+test('responds to a client that has half-closed its connection', async (t) => {
   const { port, replica, front } = await setUp(t)
   replica.outcome = null
   const upstream = connect({ port, host: '127.0.0.1', allowHalfOpen: true })
@@ -245,11 +245,11 @@ test('a client that has said all it will say still gets its answer', async (t) =
   t.after(() => between.close())
   await once(between.listen(0, '127.0.0.1'), 'listening')
   const session = connectHttp2(`http://127.0.0.1:${(between.address() as AddressInfo).port}`)
-  const waits = ask(session, `/announce?${query(1)}`)
+  const pending = send(session, `/announce?${query(1)}`)
   await until(() => front.counters().parkedNow === 1)
   upstream.end()
   replica.outcome = 1
   replica.turn()
-  assert.equal((await waits).status, 200)
+  assert.equal((await pending).status, 200)
   await until(() => front.counters().connectionsNow === 0)
 })

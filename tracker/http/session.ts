@@ -1,6 +1,5 @@
-// One HTTP/2 connection: its requests, each in its turn, answered as those of HTTP/1.1 are. Node
-// frames; here are the bounds. Refuses: more streams, headers, bytes and silence than its limits; to know
-// what is asked.
+// One HTTP/2 connection. Node does the framing. This class schedules the requests, passes them to the same
+// handlers as HTTP/1.1, and enforces limits on streams, headers, bytes and idle time.
 
 import {
   constants,
@@ -11,83 +10,89 @@ import {
 import type { Socket } from 'node:net'
 import { SIGNATURE_HEADER } from '@skep/wire/signing.ts'
 import { monotonicMs } from '../threads/state.ts'
-import type { Asker } from './address.ts'
-import { onlyTls } from './general.ts'
-import { type Head, plainPath } from './head.ts'
-import { announceInProto, ProtoCall, scrapeInProto } from './lean.ts'
-import type { ConnectionOwner, Visitor } from './owner.ts'
+import type { ClientAddress } from './address.ts'
+import { redirectToTls } from './general.ts'
+import { decodePath, type Head } from './head.ts'
+import { ProtoCall, parseProtoAnnounce, parseProtoScrape } from './lean.ts'
+import type { ConnectionOwner, ConnectionSource } from './owner.ts'
 import type { Page } from './pages.ts'
 import { MAX_TARGET_BYTES } from './query.ts'
 import { PAGE_FIELDS } from './reply.ts'
 import {
-  CALL_MOST_BYTES,
-  CALLS,
-  cameSecure,
+  arrivedOverTls,
   isCall,
   isStream,
-  type StreamAnswer,
-  type WholeAnswer,
+  MAX_CALL_BYTES,
+  type StreamCallResponse,
+  TRACKER_RPC_PREFIX,
+  type UnaryCallResponse,
 } from './service.ts'
 import { ANNOUNCE, SCRAPE } from './tracker.ts'
-import { CALL_UNITS, PAGE_UNITS, type Place, unitsOf } from './turns.ts'
+import { type AddressQuota, CALL_UNITS, PAGE_UNITS, unitsOf } from './turns.ts'
 import type { Waiter } from './waiter.ts'
 
-/** Requests of one connection at once. */
-const STREAMS_MOST = 100
-/** Headers of one request. */
-const FIELDS_MOST = 64
-const FIELDS_MOST_BYTES = 16 * 1024
-/** Memory that Node may hold for one connection, MiB. */
-const SESSION_MOST_MIB = 2
-/** Milliseconds until the first request, and for a request to arrive whole. */
+/** Maximum number of concurrent streams per connection. */
+const MAX_STREAMS = 100
+/** Maximum number of header fields per request. */
+const MAX_HEADER_FIELDS = 64
+const MAX_HEADER_BYTES = 16 * 1024
+/** Maximum memory that Node may use for one connection, in MiB. */
+const MAX_SESSION_MIB = 2
+/** Time limit for the first request, and for any request to arrive completely, in milliseconds. */
 const FIRST_REQUEST_MS = 10_000
-/** Milliseconds without a request before the client is told to come again on another connection. */
+/** Idle time after which the server sends GOAWAY, in milliseconds. */
 const IDLE_MS = 60_000
-/** The same while connections are scarce. */
-const SCARCE_MS = 5000
-/** Milliseconds a client may take over its answers. */
+/** Idle timeout when the server is near its connection limit, in milliseconds. */
+const NEAR_LIMIT_IDLE_MS = 5000
+/** Time limit for a client to read a response, in milliseconds. */
 const UNREAD_MS = 30_000
-/** And over the end. */
+/** Time limit for a client to close the connection after GOAWAY, in milliseconds. */
 const CLOSING_MS = 2000
 
 type Names = { readonly [name: string]: string }
 type Fields = { readonly [name: string]: string | string[] | undefined }
-type Asked = {
+type Exchange = {
   readonly stream: ServerHttp2Stream
   readonly fields: Fields
   readonly sinceMs: number
   body: Buffer<ArrayBuffer>
-  /** Milliseconds since its answer was written; 0: it was not. */
+  /** Time at which the response was written, in monotonic milliseconds, or 0 if it has not been written. */
   answeredMs: number
   whole: boolean
-  /** Its answer is a stream. */
+  /** True if the response is a stream. */
   streams: boolean
   held: number
 }
 
 const GRPC = new Set(['application/grpc', 'application/grpc+proto'])
 const GRPC_FIELDS: Names = { 'content-type': 'application/grpc+proto' }
-const ANNOUNCE_CALL = `${CALLS}Announce`
-const SCRAPE_CALL = `${CALLS}Scrape`
+const ANNOUNCE_CALL = `${TRACKER_RPC_PREFIX}Announce`
+const SCRAPE_CALL = `${TRACKER_RPC_PREFIX}Scrape`
 
 export class Session {
-  readonly asker: Asker
-  readonly place: Place
+  readonly asker: ClientAddress
+  readonly place: AddressQuota
   private readonly socket: Socket
   private readonly session: ServerHttp2Session
   readonly trusted: boolean
   readonly secure: boolean
   private readonly owner: ConnectionOwner
-  private readonly open = new Set<Asked>()
-  /** Whole requests that wait for their turn, in order. */
-  private waiting: Asked[] = []
+  private readonly open = new Set<Exchange>()
+  /** Complete requests that wait for their time slice, in order. */
+  private waiting: Exchange[] = []
   private queued = false
   private served = false
   private activeMs: number
   private closingMs = 0
 
-  /** `first`: what was read of it, one character a byte. */
-  constructor(socket: Socket, first: string, visitor: Visitor, owner: ConnectionOwner, nowMs: number) {
+  /** `first` is the input already read from the socket, with one character per byte. */
+  constructor(
+    socket: Socket,
+    first: string,
+    visitor: ConnectionSource,
+    owner: ConnectionOwner,
+    nowMs: number,
+  ) {
     this.asker = visitor.asker
     this.place = visitor.place
     this.trusted = visitor.trusted
@@ -99,22 +104,22 @@ export class Session {
     this.socket = socket
     socket.once('end', () => this.halfClosed())
     socket.once('close', () => {
-      for (const asked of this.open) this.end(asked)
+      for (const exchange of this.open) this.end(exchange)
       owner.left(this)
     })
     this.session = performServerHandshake(socket, {
-      settings: { maxConcurrentStreams: STREAMS_MOST, maxHeaderListSize: FIELDS_MOST_BYTES },
-      maxHeaderListPairs: FIELDS_MOST,
-      maxSessionMemory: SESSION_MOST_MIB,
+      settings: { maxConcurrentStreams: MAX_STREAMS, maxHeaderListSize: MAX_HEADER_BYTES },
+      maxHeaderListPairs: MAX_HEADER_FIELDS,
+      maxSessionMemory: MAX_SESSION_MIB,
     } as Parameters<typeof performServerHandshake>[1])
     this.session.on('error', () => this.session.destroy())
     this.session.on('close', () => socket.destroy())
-    this.session.on('stream', (stream, fields) => this.came(stream, fields as Fields))
+    this.session.on('stream', (stream, fields) => this.onStream(stream, fields as Fields))
   }
 
   /**
-   * The client says no more: what is whole is answered still, and its place is free as soon as that is done.
-   * A stream is never done.
+   * Handles a half-close by the client. Complete requests still get responses, and then the connection
+   * closes. Incomplete requests and streaming responses are canceled, because they would never end.
    */
   private halfClosed(): void {
     for (const { whole, streams, stream } of this.open)
@@ -123,10 +128,10 @@ export class Session {
     this.session.close()
   }
 
-  private came(stream: ServerHttp2Stream, fields: Fields): void {
+  private onStream(stream: ServerHttp2Stream, fields: Fields): void {
     const now = monotonicMs()
     this.activeMs = now
-    const asked: Asked = {
+    const exchange: Exchange = {
       ...{
         stream,
         fields,
@@ -139,29 +144,29 @@ export class Session {
       },
     }
     stream.on('error', () => {})
-    stream.once('close', () => this.end(asked))
-    if (this.open.size >= STREAMS_MOST) {
+    stream.once('close', () => this.end(exchange))
+    if (this.open.size >= MAX_STREAMS) {
       stream.close(constants.NGHTTP2_REFUSED_STREAM)
       return
     }
-    this.open.add(asked)
+    this.open.add(exchange)
     stream.on('data', (chunk: Buffer<ArrayBuffer>) => {
-      // One byte too many is enough to say that it is too long; what follows is dropped.
-      if (asked.body.length <= CALL_MOST_BYTES)
-        asked.body = Buffer.concat([asked.body, chunk]).subarray(0, CALL_MOST_BYTES + 1)
-      if (asked.body.length > CALL_MOST_BYTES) this.wholeNow(asked)
+      // Keep one byte over the limit to detect an oversized body, and discard the rest.
+      if (exchange.body.length <= MAX_CALL_BYTES)
+        exchange.body = Buffer.concat([exchange.body, chunk]).subarray(0, MAX_CALL_BYTES + 1)
+      if (exchange.body.length > MAX_CALL_BYTES) this.onRequestComplete(exchange)
     })
-    stream.once('end', () => this.wholeNow(asked))
+    stream.once('end', () => this.onRequestComplete(exchange))
   }
 
-  private wholeNow(asked: Asked): void {
-    if (asked.whole) return
-    asked.whole = true
-    this.waiting.push(asked)
+  private onRequestComplete(exchange: Exchange): void {
+    if (exchange.whole) return
+    exchange.whole = true
+    this.waiting.push(exchange)
     if (!this.queued) this.turn()
   }
 
-  /** Its turn has come: answers as much as it may now. */
+  /** Serves as many waiting requests as the current time slice allows. */
   turn(): void {
     this.queued = false
     const { owner, place } = this
@@ -171,32 +176,32 @@ export class Session {
         owner.later(this)
         break
       }
-      const asked = this.waiting.shift()!
-      if (this.open.has(asked)) this.serve(asked)
+      const exchange = this.waiting.shift()!
+      if (this.open.has(exchange)) this.serve(exchange)
     }
     owner.worked()
   }
 
-  private serve(asked: Asked): void {
+  private serve(exchange: Exchange): void {
     const { owner, place } = this
     this.served = true
-    const target = text(asked.fields[':path'])
+    const target = text(exchange.fields[':path'])
     const mark = target.indexOf('?')
-    const path = plainPath(mark < 0 ? target : target.slice(0, mark))
+    const path = decodePath(mark < 0 ? target : target.slice(0, mark))
     const query = mark < 0 ? '' : target.slice(mark + 1)
-    const asker = this.trusted ? owner.networks.client(text(asked.fields['x-forwarded-for'])) : this.asker
-    owner.turns.use(place, unitsOf(target.length + asked.body.length, 0) + CALL_UNITS)
-    const host = text(asked.fields[':authority'])
-    const unwanted = owner.tls === 'required' && !this.secure
-    const elsewhere = unwanted ? onlyTls({ host, path, query }, this, owner.counts) : null
-    if (elsewhere !== null) this.answer(asked, this.page(elsewhere))
-    else if (!isCall(path)) this.general(asked, path, query, asker)
-    else if (!this.lean(asked, target, asker)) this.call(asked, path, asker)
+    const asker = this.trusted ? owner.networks.client(text(exchange.fields['x-forwarded-for'])) : this.asker
+    owner.turns.use(place, unitsOf(target.length + exchange.body.length, 0) + CALL_UNITS)
+    const host = text(exchange.fields[':authority'])
+    const needsTls = owner.tls === 'required' && !this.secure
+    const redirect = needsTls ? redirectToTls({ host, path, query }, this, owner.counts) : null
+    if (redirect !== null) this.answer(exchange, this.page(redirect))
+    else if (!isCall(path)) this.handleSlowPath(exchange, path, query, asker)
+    else if (!this.tryFastPath(exchange, target, asker)) this.call(exchange, path, asker)
   }
 
-  /** An ordinary call by gRPC; false: it is none. */
-  private lean(asked: Asked, target: string, asker: Asker | null): boolean {
-    const { stream, fields, body } = asked
+  /** Tries the gRPC fast path. Returns false if the request does not qualify. */
+  private tryFastPath(exchange: Exchange, target: string, asker: ClientAddress | null): boolean {
+    const { stream, fields, body } = exchange
     const { owner } = this
     if (!GRPC.has(text(fields['content-type'])) || fields[':method'] !== 'POST') return false
     const deadlineMs = deadlineOf(text(fields['grpc-timeout']))
@@ -204,8 +209,8 @@ export class Session {
     if (fields[SIGNATURE_HEADER] !== undefined) return false
     const kind = target === ANNOUNCE_CALL ? ANNOUNCE : target === SCRAPE_CALL ? SCRAPE : -1
     if (kind < 0) return false
-    const said = kind === ANNOUNCE ? announceInProto(body) : scrapeInProto(body)
-    if (said === null) return false
+    const parsed = kind === ANNOUNCE ? parseProtoAnnounce(body) : parseProtoScrape(body)
+    if (parsed === null) return false
     owner.leanCall()
     const client = {
       late: false,
@@ -219,8 +224,8 @@ export class Session {
       stream.off('close', waited)
       owner.leanWaits(-1)
     }
-    const reply = (): void => this.respond(asked, 200, GRPC_FIELDS, form.body, form.trailer)
-    const form = new ProtoCall(said, client, () => {
+    const reply = (): void => this.respond(exchange, 200, GRPC_FIELDS, form.body, form.trailer)
+    const form = new ProtoCall(parsed, client, () => {
       waited()
       reply()
     })
@@ -240,30 +245,30 @@ export class Session {
     return true
   }
 
-  private call(asked: Asked, path: string, asker: Asker | null): void {
-    const { stream, fields, body } = asked
+  private call(exchange: Exchange, path: string, asker: ClientAddress | null): void {
+    const { stream, fields, body } = exchange
     const gone = new AbortController()
     stream.once('close', () => gone.abort())
     const list = Object.entries(fields).map(([name, value]) => [name, text(value)] as const)
     const method = text(fields[':method'])
-    const secure = cameSecure(this, list)
+    const secure = arrivedOverTls(this, list)
     const { signal } = gone
     const request = { httpVersion: '2.0', method, path, fields: list, body, asker, signal, secure }
     void this.owner.call(request).then((answer) => {
-      if (isStream(answer)) return this.stream(asked, answer)
-      this.answer(asked, answer)
+      if (isStream(answer)) return this.stream(exchange, answer)
+      this.answer(exchange, answer)
     })
   }
 
-  private general(asked: Asked, path: string, query: string, asker: Asker | null): void {
+  private handleSlowPath(exchange: Exchange, path: string, query: string, asker: ClientAddress | null): void {
     const { owner } = this
-    const { fields, stream } = asked
+    const { fields, stream } = exchange
     const waiter: Waiter = {
       form: null,
       get gone() {
         return stream.destroyed
       },
-      answer: (status, body) => this.answer(asked, plainAnswer(status, body)),
+      answer: (status, body) => this.answer(exchange, textResponse(status, body)),
     }
     owner.counts.general++
     const tooLong = path.length + query.length > MAX_TARGET_BYTES
@@ -271,88 +276,94 @@ export class Session {
       ...{ fault: tooLong ? 414 : 0, method: text(fields[':method']), path, query },
       ...{ host: text(fields[':authority'] ?? fields.host), accept: text(fields.accept) },
       ...{ forwardedFor: '', close: false, keepAlive: false, closeAfterBody: false },
-      ...{ bodyBytes: asked.body.length, fields: [], secure: this.secure },
+      ...{ bodyBytes: exchange.body.length, fields: [], secure: this.secure },
     }
     const answer = owner.general(head, asker, waiter, monotonicMs())
     switch (answer.kind) {
       case 'page':
-        this.answer(asked, this.page(answer.page))
+        this.answer(exchange, this.page(answer.page))
         break
       case 'pages':
         owner.turns.use(this.place, PAGE_UNITS)
-        void answer.page.then((page) => this.answer(asked, this.page(page)))
+        void answer.page.then((page) => this.answer(exchange, this.page(page)))
         break
       case 'tracker':
-        this.answer(asked, plainAnswer(owner.tracker.status, owner.tracker.body))
+        this.answer(exchange, textResponse(owner.tracker.status, owner.tracker.body))
         break
       case 'parked':
         break
     }
   }
 
-  private page(page: Page): WholeAnswer {
-    return pageAnswer(page, this.secure ? this.owner.secureFields : {})
+  private page(page: Page): UnaryCallResponse {
+    return responseOfPage(page, this.secure ? this.owner.secureFields : {})
   }
 
-  /** The next piece is made when the last one was taken. */
-  private async stream(asked: Asked, { status, header, body, trailer }: StreamAnswer): Promise<void> {
-    const { stream } = asked
-    asked.streams = true
-    // The client has closed its side meanwhile.
+  /** Sends a streaming response. The next chunk is produced only after the previous one has drained. */
+  private async stream(
+    exchange: Exchange,
+    { status, header, body, trailer }: StreamCallResponse,
+  ): Promise<void> {
+    const { stream } = exchange
+    exchange.streams = true
+    // The client half-closed the connection in the meantime.
     if (this.closingMs !== 0) stream.close(constants.NGHTTP2_CANCEL)
     const waitForTrailers = trailer !== null
-    if (this.isThere(asked))
+    if (this.isOpen(exchange))
       stream.respond({ ':status': status, ...Object.fromEntries(header) }, { waitForTrailers })
     for await (const piece of body) {
-      if (!this.isThere(asked)) return
+      if (!this.isOpen(exchange)) return
       this.activeMs = monotonicMs()
-      // Until it is taken it counts as an answer that is not.
-      asked.answeredMs = this.activeMs
-      if (!this.hold(asked, piece.length)) return
-      if (!stream.write(piece)) await taken(stream)
-      this.owner.hold(-asked.held)
-      asked.held = 0
-      asked.answeredMs = 0
+      // Until it drains, the chunk counts as an unread response for the timeout.
+      exchange.answeredMs = this.activeMs
+      if (!this.hold(exchange, piece.length)) return
+      if (!stream.write(piece)) await drained(stream)
+      this.owner.hold(-exchange.held)
+      exchange.held = 0
+      exchange.answeredMs = 0
     }
-    if (!this.isThere(asked)) return
-    asked.answeredMs = monotonicMs()
+    if (!this.isOpen(exchange)) return
+    exchange.answeredMs = monotonicMs()
     if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(Object.fromEntries(trailer)))
     stream.end()
   }
 
-  private isThere(asked: Asked): boolean {
-    const { stream } = asked
-    return !stream.destroyed && !stream.closed && !this.session.destroyed && this.open.has(asked)
+  private isOpen(exchange: Exchange): boolean {
+    const { stream } = exchange
+    return !stream.destroyed && !stream.closed && !this.session.destroyed && this.open.has(exchange)
   }
 
-  /** False: too much is held, and the connection ends. */
-  private hold(asked: Asked, bytes: number): boolean {
-    asked.held = bytes
+  /**
+   * Accounts for buffered response bytes. If the global limit is exceeded, closes the connection and returns
+   * false.
+   */
+  private hold(exchange: Exchange, bytes: number): boolean {
+    exchange.held = bytes
     if (this.owner.hold(bytes)) return true
     this.owner.counts.overheld++
     this.session.destroy()
     return false
   }
 
-  private answer(asked: Asked, { status, header, body, trailer }: WholeAnswer): void {
+  private answer(exchange: Exchange, { status, header, body, trailer }: UnaryCallResponse): void {
     const trailers = trailer === null ? null : Object.fromEntries(trailer)
-    this.respond(asked, status, Object.fromEntries(header), body, trailers)
+    this.respond(exchange, status, Object.fromEntries(header), body, trailers)
   }
 
   private respond(
-    asked: Asked,
+    exchange: Exchange,
     status: number,
     header: Names,
     body: Uint8Array<ArrayBuffer>,
     trailer: Names | null,
   ): void {
-    const { stream, fields } = asked
-    if (!this.isThere(asked)) return
+    const { stream, fields } = exchange
+    if (!this.isOpen(exchange)) return
     this.activeMs = monotonicMs()
-    asked.answeredMs = this.activeMs
-    if (!this.hold(asked, body.length)) return
+    exchange.answeredMs = this.activeMs
+    if (!this.hold(exchange, body.length)) return
     const headers = { ':status': status, ...header }
-    // A body that still comes is not waited for.
+    // Discard any request body that is still arriving.
     stream.resume()
     if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(trailer))
     const bodiless = fields[':method'] === 'HEAD' || (body.length === 0 && trailer === null)
@@ -360,37 +371,43 @@ export class Session {
     if (!bodiless) stream.end(body)
   }
 
-  private end(asked: Asked): void {
-    if (this.open.delete(asked)) this.owner.hold(-asked.held)
-    asked.held = 0
+  private end(exchange: Exchange): void {
+    if (this.open.delete(exchange)) this.owner.hold(-exchange.held)
+    exchange.held = 0
   }
 
-  /** Once a second: ends what does not move. `scarce`: few more connections may come. */
-  sweep(nowMs: number, scarce: boolean): void {
+  /**
+   * Closes streams and the connection if they have timed out. Called once per second. `nearLimit` is true
+   * when few connection slots are left.
+   */
+  sweep(nowMs: number, nearLimit: boolean): void {
     const { owner, session, socket } = this
     if (this.closingMs !== 0) {
       if (nowMs - this.closingMs > CLOSING_MS && this.open.size === 0) socket.destroy()
     }
-    for (const asked of this.open) {
-      if (asked.answeredMs !== 0) {
-        if (nowMs - asked.answeredMs < UNREAD_MS) continue
+    for (const exchange of this.open) {
+      if (exchange.answeredMs !== 0) {
+        if (nowMs - exchange.answeredMs < UNREAD_MS) continue
         owner.counts.sessionsTimedOut++
         socket.destroy()
         return
       }
-      if (asked.whole || nowMs - asked.sinceMs < FIRST_REQUEST_MS) continue
+      if (exchange.whole || nowMs - exchange.sinceMs < FIRST_REQUEST_MS) continue
       owner.counts.streamsTimedOut++
-      asked.stream.close(constants.NGHTTP2_CANCEL)
+      exchange.stream.close(constants.NGHTTP2_CANCEL)
     }
     if (this.open.size > 0 || this.closingMs !== 0) return
-    const most = Math.min(this.served ? IDLE_MS : FIRST_REQUEST_MS, scarce ? SCARCE_MS : IDLE_MS)
-    if (nowMs - this.activeMs < most) return
+    const timeoutMs = Math.min(
+      this.served ? IDLE_MS : FIRST_REQUEST_MS,
+      nearLimit ? NEAR_LIMIT_IDLE_MS : IDLE_MS,
+    )
+    if (nowMs - this.activeMs < timeoutMs) return
     owner.counts.sessionsTimedOut++
     this.closingMs = nowMs
     session.close()
   }
 
-  /** Nothing new is taken; the connection ends once the last answer is out. */
+  /** Stops accepting streams. The connection closes after the last response. */
   farewell(): void {
     this.session.close()
   }
@@ -407,7 +424,10 @@ const TIMEOUT_UNITS: { readonly [unit: string]: number } = {
   ...{ H: 3_600_000, M: 60_000, S: 1000, m: 1, u: 0.001, n: 0.000001 },
 }
 
-/** Milliseconds of a `grpc-timeout`; 0: there is none; null: it is none, or longer than timers run. */
+/**
+ * Parses a `grpc-timeout` header into milliseconds. Returns 0 if it is absent, and null if it is invalid,
+ * zero or too long for a timer.
+ */
 function deadlineOf(timeout: string): number | null {
   if (timeout === '') return 0
   const [, amount, unit] = /^(\d{1,8})([HMSmun])$/.exec(timeout) ?? []
@@ -416,8 +436,8 @@ function deadlineOf(timeout: string): number | null {
   return milliseconds < 2 ** 31 && milliseconds > 0 ? milliseconds : null
 }
 
-/** What was written is out, or nobody will take it. */
-const taken = (stream: ServerHttp2Stream): Promise<void> =>
+/** Resolves when the stream has drained or closed. */
+const drained = (stream: ServerHttp2Stream): Promise<void> =>
   new Promise((resolve) => {
     const go = (): void => {
       stream.off('drain', go)
@@ -428,14 +448,14 @@ const taken = (stream: ServerHttp2Stream): Promise<void> =>
     stream.on('close', go)
   })
 
-const plainAnswer = (status: number, body: string): WholeAnswer => ({
+const textResponse = (status: number, body: string): UnaryCallResponse => ({
   status,
   header: new Headers({ 'content-type': 'text/plain', 'content-length': String(body.length) }),
   body: Buffer.from(body, 'latin1') as Buffer<ArrayBuffer>,
   trailer: null,
 })
 
-function pageAnswer({ status, type, body, fields, bare }: Page, more: Page['fields']): WholeAnswer {
+function responseOfPage({ status, type, body, fields, bare }: Page, more: Page['fields']): UnaryCallResponse {
   const header = new Headers({ ...(bare ? {} : PAGE_FIELDS), ...fields, ...more, 'content-type': type })
   if (status === 503) header.set('retry-after', '5')
   return { status, header, body: Buffer.from(body as string) as Buffer<ArrayBuffer>, trailer: null }

@@ -1,33 +1,35 @@
-// How often each address may do what costs memory for long: so many times at once, and one more as time
-// passes. Refuses: to grow with the addresses.
+// Per-address token bucket for operations that use memory for a long time. It tracks a bounded number of
+// addresses.
 
-import type { Asker } from './address.ts'
-import { keyOf } from './turns.ts'
+import type { ClientAddress } from './address.ts'
+import { addressKeyOf } from './turns.ts'
 
-/** Addresses remembered (of IPv6 /64s); the one that came least lately goes first. */
-const ADDRESSES_MOST = 4096
+/**
+ * Maximum number of tracked addresses (/64 prefixes for IPv6). The least recently seen one is evicted first.
+ */
+const MAX_ADDRESSES = 4096
 
-export class Shares {
-  private readonly most: number
+export class AddressTokenBuckets {
+  private readonly burst: number
   private readonly everyMs: number
-  private readonly left = new Map<string, { readonly room: number; readonly atMs: number }>()
+  private readonly buckets = new Map<string, { readonly room: number; readonly atMs: number }>()
 
-  /** `most` at once, and one more each `everyMs` milliseconds. */
-  constructor(most: number, everyMs: number) {
-    this.most = most
+  /** A bucket holds up to `burst` tokens and gains one every `everyMs` milliseconds. */
+  constructor(burst: number, everyMs: number) {
+    this.burst = burst
     this.everyMs = everyMs
   }
 
-  /** Once more; false: not now. */
-  take(asker: Asker, nowMs: number): boolean {
-    const { left, most, everyMs } = this
-    const key = keyOf(asker)
+  /** Takes one token from the address's bucket. Returns false if it is empty. */
+  take(client: ClientAddress, nowMs: number): boolean {
+    const { buckets: left, burst: most, everyMs } = this
+    const key = addressKeyOf(client)
     const before = left.get(key) ?? { room: most, atMs: nowMs }
     const room = Math.min(most, before.room + (nowMs - before.atMs) / everyMs)
     left.delete(key)
     left.set(key, { room: room < 1 ? room : room - 1, atMs: nowMs })
     for (const first of left.keys()) {
-      if (left.size <= ADDRESSES_MOST) break
+      if (left.size <= MAX_ADDRESSES) break
       left.delete(first)
     }
     return room >= 1

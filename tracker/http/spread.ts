@@ -1,9 +1,9 @@
-// The intervals that answers tell: 0.9 to 1.0 of the one in force, so that clients that came together do not
-// come back together. Refuses: to allocate for an answer.
+// Adds jitter to announce intervals, without allocating. Each response gets 90 to 100 % of the active
+// interval, so that clients that arrived together do not return together.
 
 import type { Intervals } from './reply.ts'
 
-export class Spread {
+export class IntervalJitter {
   private random: number
   private readonly intervals: Intervals = { interval: 0, min: 0 }
 
@@ -12,19 +12,19 @@ export class Spread {
   }
 
   /**
-   * `seconds`: in force; `most`: for this answer; `least`: the most that `min interval` may be. The same
-   * object each time.
+   * Returns a jittered interval. `seconds` is the active interval, `maxSeconds` caps it for this response,
+   * and `minInterval` is the configured `min interval`. The returned object is reused by the next call.
    */
-  draw(seconds: number, most: number, least: number): Intervals {
+  draw(seconds: number, maxSeconds: number, minInterval: number): Intervals {
     let x = this.random
     x ^= x << 13
     x ^= x >>> 17
     x ^= x << 5
     this.random = x
     const { intervals } = this
-    const whole = Math.min(most, seconds)
-    intervals.interval = whole - Math.floor(((x >>> 0) / 4294967296) * 0.1 * whole)
-    intervals.min = Math.min(intervals.interval, least)
+    const base = Math.min(maxSeconds, seconds)
+    intervals.interval = base - Math.floor(((x >>> 0) / 4294967296) * 0.1 * base)
+    intervals.min = Math.min(intervals.interval, minInterval)
     return intervals
   }
 }

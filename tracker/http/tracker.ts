@@ -1,17 +1,18 @@
-// An announce or a scrape over HTTP from query to body: answers what needs no change, parks what does until
-// the outcome ring tells what became of it, lets everything wait while no lease holds. Refuses: sockets,
-// HTTP, timers (the server calls `turn` and `sweep`), and more waiting requests than its limits.
+// Announce and scrape logic of the HTTP front end, from query to response body. A request that changes
+// nothing gets an immediate response. A change waits until the outcome ring reports whether it was committed.
+// While there is no read lease, all requests wait in a bounded queue. This module has no sockets or timers;
+// the server calls `drain` and `sweep`.
 
-import { type Budget, budgetOf, HELD_SECONDS } from '../budget/budget.ts'
-import { DENIED as DENIED_NETWORK, HELD, SERVED, Talkers } from '../budget/talkers.ts'
+import { type Budget, budgetOf, RATE_LIMITED_INTERVAL_SECONDS } from '../budget/budget.ts'
+import { DENIED as DENIED_NETWORK, RATE_LIMITED, SERVED, Talkers } from '../budget/talkers.ts'
 import { Gate } from '../credentials/gate.ts'
-import { ADMITTED, REFUSALS } from '../credentials/refusals.ts'
-import type { Shown } from '../credentials/shown.ts'
-import { addressRefusal, BOGON, PRIVATE, PUBLIC } from '../swarm/address.ts'
+import { ADMITTED, AUTH_FAILURE_MESSAGES } from '../credentials/refusals.ts'
+import type { PresentedCredential } from '../credentials/shown.ts'
+import { addressRejectionMessage, BOGON, PRIVATE, PUBLIC } from '../swarm/address.ts'
 import { Announcer, BUSY, CHANGE, DENIED, REFRESH } from '../swarm/announce.ts'
-import { TICKETS_OFF } from '../swarm/credentials.ts'
+import { PASSKEYS_OFF } from '../swarm/credentials.ts'
 import type { DeniedNetworks } from '../swarm/networks.ts'
-import { peersAnAddress } from '../swarm/room.ts'
+import { maxPeersPerAddress } from '../swarm/room.ts'
 import type { Settings } from '../swarm/settings.ts'
 import type { Store } from '../swarm/store.ts'
 import { APPLIED, REFUSED } from '../threads/outcome.ts'
@@ -19,10 +20,10 @@ import { PendingChanges } from '../threads/pending.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import { RECORD_WORDS, WordRing } from '../threads/ring.ts'
 import { type Control, STOPPING } from '../threads/state.ts'
-import { type Asker, classOf } from './address.ts'
+import { type ClientAddress, classOf } from './address.ts'
 import type { HttpCounts } from './counters.ts'
-import type { Form, Why } from './form.ts'
-import { AnnounceQuery, NO_FULL_SCRAPE, type Refusal, ScrapeQuery } from './query.ts'
+import type { FailureKind, RequestCodec } from './form.ts'
+import { AnnounceQuery, NO_FULL_SCRAPE, type QueryError, ScrapeQuery } from './query.ts'
 import { writeRecord } from './record.ts'
 import {
   type Counts,
@@ -34,43 +35,49 @@ import {
   UNAVAILABLE,
 } from './reply.ts'
 import { allFiles, countsOf, filesOf } from './scrapes.ts'
-import { Spread } from './spread.ts'
-import type { ParkedChange, Waiter } from './waiter.ts'
+import { IntervalJitter } from './spread.ts'
+import type { PendingHttpChange, Waiter } from './waiter.ts'
 
-/** Least interval of a failure that another try will not mend, seconds. */
-const LASTING_SECONDS = 1800
+/** Minimum `interval` in a permanent failure response, in seconds. */
+const PERMANENT_FAILURE_SECONDS = 1800
 /**
- * Interval of a failure for want of a ticket, seconds: a replica may hear of a new one a moment later, and an
- * owner who had asked for tickets too early wants his users back.
+ * The `interval` in an authentication failure, in seconds. It is short because this replica may not have
+ * applied a new passkey yet, and so that users return soon if the operator required passkeys too early.
  */
-const TICKET_SECONDS = 300
-/** Interval of a failure that may be over soon, seconds. */
+const AUTH_FAILURE_SECONDS = 300
+/** The `interval` in a temporary failure response, in seconds. */
 const UNAVAILABLE_SECONDS = 60
-/** What a client hears whose proxy is trusted and does not say who it is. */
-const NOBODY = 'the proxy in front of this tracker does not say who you are (X-Forwarded-For)'
+/** Failure message for a request from a trusted proxy that does not report the client's address. */
+const NO_FORWARDED_ADDRESS = 'the proxy in front of this tracker does not say who you are (X-Forwarded-For)'
 
 export const ANNOUNCE = 0
 export const SCRAPE = 1
 
-/** Most peers in a reply, whatever was asked and set: bounds the reply at 20 KiB. */
+/**
+ * Hard limit on peers per response, regardless of numwant and settings. It keeps a compact response under 20
+ * KiB.
+ */
 export const MAX_PEERS = 1000
 const PEERS_BYTES = MAX_PEERS * 18
 const IPV4_AND_IPV6 = 3
-/** Times that a parked answer is tried again while its swarm keeps changing, once a turn. */
-const ANSWER_TRIES = 16
+/**
+ * Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing.
+ * There is one attempt per event loop iteration.
+ */
+const MAX_RESPONSE_TRIES = 16
 
 export type HttpTrackerOptions = {
   readonly store: Store
   readonly control: Control
   readonly producer: ProducerBuffers
   readonly counts: HttpCounts
-  /** Longest wait for a leader or an outcome, milliseconds. */
+  /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
   readonly parkForMs: number
-  /** Requests that may wait for a leader at once. */
+  /** Maximum number of requests that wait for a leader. */
   readonly maxWaiting: number
-  /** `min interval` of the answers where the interval is longer, seconds; 0: none. */
+  /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
   readonly minIntervalSeconds: number
-  /** Answer a scrape that names no torrent with all of them. */
+  /** If true, a scrape without info_hash returns all torrents. */
   readonly fullScrape: boolean
   readonly floodThreshold?: number
   readonly talkers?: SharedArrayBuffer
@@ -81,26 +88,26 @@ export type HttpTrackerOptions = {
 type Waiting = {
   readonly kind: number
   readonly query: string
-  readonly asker: Asker | null
+  readonly asker: ClientAddress | null
   readonly waiter: Waiter
   readonly sinceMs: number
 }
 
 export class HttpTracker {
-  /** After `request` returned true: the answer. */
+  /** `status` and `body` hold the response after `request` has returned true. */
   status = OK
   body = ''
 
   private readonly options: HttpTrackerOptions
   private readonly announcer: Announcer
   private readonly gate: Gate
-  private readonly touches: WordRing
+  private readonly refreshes: WordRing
   private readonly budget: Budget | null
   private readonly talkers: Talkers | null
-  readonly pending: PendingChanges<ParkedChange>
+  readonly pending: PendingChanges<PendingHttpChange>
   private readonly query = new AnnounceQuery()
   private readonly scrape = new ScrapeQuery()
-  /** The change record of the request at hand; copied to its slot only if it is a change. */
+  /** Change record of the current request. It is copied to the ring only if the request changes state. */
   private readonly record = new Int32Array(new SharedArrayBuffer(RECORD_WORDS * 4))
   private readonly peers16 = new Uint16Array(PEERS_BYTES / 2)
   private readonly peers = Buffer.from(this.peers16.buffer)
@@ -108,42 +115,43 @@ export class HttpTracker {
   private readonly id = new Int32Array(5)
   private readonly idBytes = Buffer.from(this.id.buffer)
   private settings: Settings
-  /** Of the request at hand. */
-  private form: Form | null = null
+  /** Codec of the current request, or null for a BEP 3 query. */
+  private form: RequestCodec | null = null
   private stopping = false
   private waiting: Waiting[] = []
-  private again: number[] = []
-  private readonly spread: Spread
+  private retries: number[] = []
+  private readonly jitter: IntervalJitter
   private readonly denied: DeniedNetworks
 
   constructor(options: HttpTrackerOptions) {
     this.options = options
     this.announcer = new Announcer(options.store, options.seed)
     this.gate = new Gate(options.store)
-    this.touches = new WordRing(options.producer.touches)
-    this.pending = new PendingChanges<ParkedChange>(options.producer)
-    this.spread = new Spread(options.seed)
+    this.refreshes = new WordRing(options.producer.touches)
+    this.pending = new PendingChanges<PendingHttpChange>(options.producer)
+    this.jitter = new IntervalJitter(options.seed)
     this.denied = options.denied
     this.talkers = options.talkers === undefined ? null : new Talkers(options.talkers)
     this.budget = budgetOf(options.floodThreshold ?? 0, options.seed)
     this.settings = options.store.settings
   }
 
-  /** Requests waiting for a leader. */
+  /** Number of requests that wait for a leader. */
   get waitingNow(): number {
     return this.waiting.length
   }
 
   /**
-   * Takes one request: the query lies in `text` from `from` to `end`. True: `status` and `body` are the
-   * answer. False: the waiter gets it later. `asker` null: nobody knows who it is.
+   * Handles one request, whose query is text[from..end). Returns true if the response is ready in `status`
+   * and `body`, and false if `waiter` will get it later. The client address is null if a trusted proxy did
+   * not report it.
    */
   request(
     kind: number,
     text: string,
     from: number,
     end: number,
-    asker: Asker | null,
+    asker: ClientAddress | null,
     waiter: Waiter,
     nowMs: number,
   ): boolean {
@@ -155,7 +163,7 @@ export class HttpTracker {
     if (control.mayAnswer(nowMs))
       return kind === ANNOUNCE
         ? this.announce(text, from, end, asker, waiter, nowMs)
-        : this.answerScrape(text, from, end)
+        : this.respondToScrape(text, from, end)
     if (this.waiting.length >= this.options.maxWaiting) {
       counts.waitingFull++
       return this.unavailable('tracker has no leader now')
@@ -169,37 +177,38 @@ export class HttpTracker {
     text: string,
     from: number,
     end: number,
-    peer: Asker | null,
+    peer: ClientAddress | null,
     waiter: Waiter,
     nowMs: number,
   ): boolean {
     const { query, record, announcer, options } = this
     const refusal = this.form === null ? query.parse(text, from, end) : this.form.readAnnounce(query)
     if (refusal) return this.refused(refusal)
-    if (this.gate.mode !== TICKETS_OFF && this.turnsAway(query.shown, query.hash, 1)) return true
+    if (this.gate.mode !== PASSKEYS_OFF && this.rejectsCredential(query.shown, query.hash, 1)) return true
     if (peer === null) {
       options.counts.refusedForwarded++
-      return this.failure(NOBODY, 60, 'nobody')
+      return this.failure(NO_FORWARDED_ADDRESS, 60, 'nobody')
     }
     const denied = this.denied.denies(peer.v6, peer.words)
-    this.talkers?.announce(peer.v6, peer.words, query.hash, this.fateOf(peer, denied))
+    this.talkers?.announce(peer.v6, peer.words, query.hash, this.actionOf(peer, denied))
     if (denied) {
       options.counts.deniedNetwork++
       return this.failure('your network is denied here', 60, 'forbidden')
     }
-    // Before the birth record is applied all settings are zero; the sweep reads them again every 50 ms.
+    // All settings are zero until the bootstrap record is applied. After that, `sweep` refreshes them every
+    // 50 ms.
     if (this.settings.numwantMax === 0) this.settings = options.store.settings
     const settings = this.settings
     const kind = classOf(peer)
     if (kind !== PUBLIC) options.counts.privateAnnounces++
     if (kind === BOGON || (kind === PRIVATE && settings.allowPrivate === 'off')) {
       options.counts.refusedAddress++
-      return this.failure(addressRefusal(kind, peer.v6, [...peer.words]), 60, 'forbidden')
+      return this.failure(addressRejectionMessage(kind, peer.v6, [...peer.words]), 60, 'forbidden')
     }
-    const ticket = this.gate.mode === TICKETS_OFF ? 0 : this.gate.number
-    writeRecord(record, query, peer, ticket, options.store.buffers.limits.details)
-    const asked = query.numwant < 0 ? settings.numwantDefault : query.numwant
-    const want = Math.min(asked, settings.numwantMax, MAX_PEERS)
+    const passkeyNumber = this.gate.mode === PASSKEYS_OFF ? 0 : this.gate.number
+    writeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
+    const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
+    const want = Math.min(requested, settings.numwantMax, MAX_PEERS)
     const handles = query.compact ? null : this.handles
     const decision = announcer.announce(record, 0, want, IPV4_AND_IPV6, this.peers16, 0, handles)
     if (decision === DENIED) {
@@ -207,49 +216,58 @@ export class HttpTracker {
       return this.failure('info_hash not allowed', 60, 'forbidden')
     }
     if (decision === CHANGE || decision === BUSY) {
-      // Who has no port cannot be a peer, but may know who is; and so may who asks too much.
+      // Clients with port 0 and rate-limited clients are not stored, but still get peers.
       if (query.port === 0) options.counts.portless++
-      else if (this.mayChange(peer, nowMs)) return this.park(peer, waiter, want, nowMs)
+      else if (this.mayChange(peer, nowMs)) return this.awaitCommit(peer, waiter, want, nowMs)
       if (!announcer.answer(record, 0, want, IPV4_AND_IPV6, this.peers16, 0, handles))
         return this.unavailable('tracker is busy')
     }
-    if (decision === REFRESH) this.touch(announcer.touch)
-    // Whose join was not stored comes again soon.
-    const held = (decision === CHANGE || decision === BUSY) && query.port !== 0
-    this.answerAnnounce(peer, query.compact, !query.noPeerId, held ? HELD_SECONDS : undefined)
+    if (decision === REFRESH) this.queueRefresh(announcer.touch)
+    // A rate-limited client gets a short interval, so that it retries soon.
+    const rateLimited = (decision === CHANGE || decision === BUSY) && query.port !== 0
+    this.respondToAnnounce(
+      peer,
+      query.compact,
+      !query.noPeerId,
+      rateLimited ? RATE_LIMITED_INTERVAL_SECONDS : undefined,
+    )
     return true
   }
 
-  private fateOf({ v6, words }: Asker, denied: boolean): number {
-    return denied ? DENIED_NETWORK : this.budget?.holds(words[0]!, words[1]!, v6) === true ? HELD : SERVED
+  private actionOf({ v6, words }: ClientAddress, denied: boolean): number {
+    return denied
+      ? DENIED_NETWORK
+      : this.budget?.holds(words[0]!, words[1]!, v6) === true
+        ? RATE_LIMITED
+        : SERVED
   }
 
-  private mayChange({ v6, words }: Asker, nowMs: number): boolean {
+  private mayChange({ v6, words }: ClientAddress, nowMs: number): boolean {
     this.budget?.look(nowMs, this.pending.size)
     if (this.budget?.grants(words[0]!, words[1]!, v6, this.query.hash[1]!, 1) !== false) return true
     this.options.counts.notStored++
     return false
   }
 
-  /** True: it shows no ticket that it needs, and has been told so. */
-  private turnsAway(shown: Shown, hashes: Int32Array, count: number): boolean {
-    this.form?.show(shown)
-    return this.ticketRefused(this.gate.judge(shown, hashes, 0, count))
+  /** Authenticates the request. Returns true if it is rejected, in which case the failure response is set. */
+  private rejectsCredential(credential: PresentedCredential, hashes: Int32Array, count: number): boolean {
+    this.form?.show(credential)
+    return this.rejectIfUnauthorized(this.gate.judge(credential, hashes, 0, count))
   }
 
-  private ticketRefused(why: number): boolean {
+  private rejectIfUnauthorized(why: number): boolean {
     if (why === ADMITTED) return false
     this.options.counts.refusedTicket++
-    return this.failure(REFUSALS[why]!, 60, 'unauthenticated')
+    return this.failure(AUTH_FAILURE_MESSAGES[why]!, 60, 'unauthenticated')
   }
 
-  private park(asker: Asker, waiter: Waiter, want: number, nowMs: number): boolean {
+  private awaitCommit(asker: ClientAddress, waiter: Waiter, want: number, nowMs: number): boolean {
     const { options, query } = this
     if (options.control.diskFull) {
       options.counts.refusedFullDisk++
       return this.unavailable('tracker cannot store this now, try again')
     }
-    const change: ParkedChange = {
+    const change: PendingHttpChange = {
       waiter,
       asker,
       want,
@@ -267,19 +285,28 @@ export class HttpTracker {
     return false
   }
 
-  private touch(word: number): void {
-    if (this.touches.room(1) < 1) {
+  private queueRefresh(word: number): void {
+    if (this.refreshes.room(1) < 1) {
       this.options.counts.touchesDropped++
       return
     }
-    this.touches.push(word)
-    this.touches.publish()
+    this.refreshes.push(word)
+    this.refreshes.publish()
   }
 
-  private answerAnnounce(asker: Asker, compact: boolean, peerIds: boolean, most = Infinity): void {
+  private respondToAnnounce(
+    asker: ClientAddress,
+    compact: boolean,
+    peerIds: boolean,
+    maxIntervalSeconds = Infinity,
+  ): void {
     const { announcer, peers, options } = this
     const { count4, count6 } = announcer
-    const intervals = this.spread.draw(options.control.intervalSeconds, most, options.minIntervalSeconds)
+    const intervals = this.jitter.draw(
+      options.control.intervalSeconds,
+      maxIntervalSeconds,
+      options.minIntervalSeconds,
+    )
     options.counts.answered++
     this.status = OK
     if (this.form !== null) {
@@ -303,8 +330,8 @@ export class HttpTracker {
   }
 
   /**
-   * By the handles of the answer just made. A peer that left meanwhile may show its successor's: then a
-   * client drops it.
+   * Returns the peer IDs for the handles of the current response. If a peer has just left, its slot may give
+   * the ID of its successor, and the client then drops that peer.
    */
   private peerIds(count: number): (string | null)[] {
     const ids: (string | null)[] = []
@@ -315,46 +342,46 @@ export class HttpTracker {
     return ids
   }
 
-  private answerScrape(text: string, from: number, end: number): boolean {
+  private respondToScrape(text: string, from: number, end: number): boolean {
     const { scrape, options } = this
     const refusal = this.form === null ? scrape.parse(text, from, end) : this.form.readScrape(scrape)
     const all = refusal === NO_FULL_SCRAPE && options.fullScrape
     if (refusal && !all) return this.refused(refusal)
-    if (this.gate.mode !== TICKETS_OFF && this.turnsAway(scrape.shown, scrape.hashes, scrape.count))
+    if (this.gate.mode !== PASSKEYS_OFF && this.rejectsCredential(scrape.shown, scrape.hashes, scrape.count))
       return true
     if (this.form !== null) {
       options.counts.answered++
       this.form.scraped(countsOf(this.announcer, scrape))
       return true
     }
-    if (!all) return this.answerCounts(filesOf(this.announcer, scrape))
+    if (!all) return this.respondWithCounts(filesOf(this.announcer, scrape))
     const files = allFiles(this.announcer, options.store)
-    if (files !== null) return this.answerCounts(files)
+    if (files !== null) return this.respondWithCounts(files)
     options.counts.refusedQuery++
     return this.failure('too many torrents for a full scrape: name each info_hash', 0, 'invalid')
   }
 
-  private answerCounts(files: Map<string, Counts>): boolean {
+  private respondWithCounts(files: Map<string, Counts>): boolean {
     this.options.counts.answered++
     this.status = OK
     this.body = scrapeReply(files, this.options.minIntervalSeconds)
     return true
   }
 
-  /** From now on nothing new is taken; what waits for an outcome still gets it. */
+  /** Rejects new requests from now on. Pending changes still get their responses. */
   stop(): void {
     this.stopping = true
   }
 
-  /** Answers every change whose outcome came. */
+  /** Responds to every pending change whose outcome has arrived. */
   drain(): void {
-    const again = this.again
-    this.again = []
-    for (const sequence of again) this.settle(sequence, APPLIED)
-    this.pending.drain(this.settle)
+    const retries = this.retries
+    this.retries = []
+    for (const sequence of retries) this.onOutcome(sequence, APPLIED)
+    this.pending.drain(this.onOutcome)
   }
 
-  private readonly settle = (sequence: number, outcome: number): void => {
+  private readonly onOutcome = (sequence: number, outcome: number): void => {
     const { pending, options } = this
     const change = pending.get(sequence)
     if (change === null) return
@@ -365,7 +392,7 @@ export class HttpTracker {
     }
     this.form = change.waiter.form
     if (outcome === APPLIED) {
-      if (!this.answerApplied(sequence, change)) return
+      if (!this.respondAfterCommit(sequence, change)) return
     } else if (outcome === REFUSED) {
       options.counts.refusedFullDisk++
       this.unavailable('tracker cannot store this now, try again')
@@ -377,8 +404,11 @@ export class HttpTracker {
     change.waiter.answer(this.status, this.body)
   }
 
-  /** False: the swarm kept changing while it was read, the answer is tried again in the next turn. */
-  private answerApplied(sequence: number, change: ParkedChange): boolean {
+  /**
+   * Builds the response for a committed change. Returns false if the swarm kept changing during the read; the
+   * next iteration then retries.
+   */
+  private respondAfterCommit(sequence: number, change: PendingHttpChange): boolean {
     const { changes } = this.pending
     const handles = change.compact ? null : this.handles
     const at = changes.at(sequence)
@@ -389,32 +419,33 @@ export class HttpTracker {
       this.announcer.answer(changes.words, at, change.want, IPV4_AND_IPV6, this.peers16, 0, handles)
     ) {
       const why =
-        this.gate.mode === TICKETS_OFF
+        this.gate.mode === PASSKEYS_OFF
           ? ADMITTED
           : this.gate.afterwards(changes.words, at, this.announcer.known)
-      if (!this.ticketRefused(why)) this.answerAnnounce(change.asker, change.compact, change.peerIds)
-    } else if (++change.tries < ANSWER_TRIES) {
-      this.again.push(sequence)
+      if (!this.rejectIfUnauthorized(why))
+        this.respondToAnnounce(change.asker, change.compact, change.peerIds)
+    } else if (++change.tries < MAX_RESPONSE_TRIES) {
+      this.retries.push(sequence)
       return false
     } else this.unavailable('tracker is busy')
     return true
   }
 
-  /** Some answers must be tried again in the next turn. */
+  /** True if some responses must be retried in the next iteration. */
   get hasRetries(): boolean {
-    return this.again.length > 0
+    return this.retries.length > 0
   }
 
   /**
-   * Several times a second: lets waiting requests in when a lease holds again, and gives up on what waits too
-   * long.
+   * Processes waiting requests once a lease is held again, and times out requests that waited too long. Call
+   * several times per second.
    */
   sweep(nowMs: number): void {
     const { control, counts, parkForMs } = this.options
     this.settings = this.options.store.settings
     this.gate.refresh()
     this.talkers?.look(nowMs)
-    if (this.budget !== null) this.budget.ownedMost = peersAnAddress(this.options.store)
+    if (this.budget !== null) this.budget.ownedMost = maxPeersPerAddress(this.options.store)
     if (
       this.waiting.length > 0 &&
       (this.stopping || control.state === STOPPING || control.mayAnswer(nowMs))
@@ -449,43 +480,43 @@ export class HttpTracker {
     })
   }
 
-  /** A tracker request went to another path. */
+  /** Sets the failure response for a tracker request that was sent to the wrong path. */
   misplaced(): void {
     this.form = null
     this.options.counts.refusedQuery++
     this.failure('there is no tracker at this path: the announce URL ends in /announce', 0, 'invalid')
   }
 
-  /** A trusted proxy does not say who wants a WebSocket. */
+  /** Sets the failure response for a WebSocket whose client address the trusted proxy did not report. */
   nobody(): void {
     this.form = null
     this.options.counts.refusedForwarded++
-    this.failure(NOBODY, 60, 'nobody')
+    this.failure(NO_FORWARDED_ADDRESS, 60, 'nobody')
   }
 
-  /** So many come from this address that no more are taken. */
+  /** Sets the failure response for an address that is over its connection limit. */
   crowded(): void {
     this.form = null
     this.unavailable('too many connections from your address')
   }
 
-  private refused({ sentence }: Refusal): boolean {
+  private refused({ sentence }: QueryError): boolean {
     this.options.counts.refusedQuery++
     return this.failure(sentence, 0, 'invalid')
   }
 
-  /** For good, as far as the tracker knows: whoever honours an interval stays away for long. */
-  private failure(reason: string, retryMinutes: number, why: Why): boolean {
+  /** Sets a permanent failure response. Its long interval keeps well-behaved clients from retrying soon. */
+  private failure(reason: string, retryMinutes: number, why: FailureKind): boolean {
     this.form?.failed(why, reason)
-    const lasting = Math.max(this.options.control.intervalSeconds, LASTING_SECONDS)
-    const seconds = why === 'unauthenticated' ? TICKET_SECONDS : lasting
+    const permanentSeconds = Math.max(this.options.control.intervalSeconds, PERMANENT_FAILURE_SECONDS)
+    const seconds = why === 'unauthenticated' ? AUTH_FAILURE_SECONDS : permanentSeconds
     this.status = OK
     this.body = failureReply(reason, seconds, retryMinutes)
     return true
   }
 
   /** For now: clients come back soonest after a status that is no success (docs/reference/http.md). */
-  private unavailable(reason: string, why: Why = 'unavailable'): boolean {
+  private unavailable(reason: string, why: FailureKind = 'unavailable'): boolean {
     this.form?.failed(why, reason)
     this.status = UNAVAILABLE
     this.body = failureReply(reason, UNAVAILABLE_SECONDS, 1)

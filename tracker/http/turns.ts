@@ -1,30 +1,34 @@
-// Who may have how much of a turn of the event loop, and how many connections an address may hold: so that
-// probes, the control API and other clients are served whatever one client sends. Refuses: to look at a
-// clock: shares are counted in requests, a large answer as several.
+// Fair scheduling for the HTTP port. It limits the work per event loop iteration ("turn"), in total and per
+// address, and the connections per address. This keeps probes, the control API and other clients responsive
+// whatever one client sends. Work is measured in units rather than time: one small request is one unit.
 
-import type { Asker } from './address.ts'
+import type { ClientAddress } from './address.ts'
 
-/** Units of work in one turn, over all connections: about ten milliseconds. */
-const TURN_UNITS = 1024
-/** Of these at most for one address. */
+/** Work budget of one iteration over all connections. It takes about 10 ms. */
+const ITERATION_UNITS = 1024
+/** Work budget of one address per iteration. */
 const ADDRESS_UNITS = 256
-/** And for one connection. */
+/** Work budget of one connection per iteration. */
 export const CONNECTION_UNITS = 64
-/** A page costs as much as so many announces. */
+/** Cost of rendering a page, where an announce costs 1. */
 export const PAGE_UNITS = 16
-/** And a call that is not read by hand (lean.ts). */
+/** Cost of an RPC that does not take the fast path (lean.ts). */
 export const CALL_UNITS = 8
-/** And a browser's message. */
+/** Cost of a WebSocket message. */
 export const MESSAGE_UNITS = 4
 
-/** Units of a request and its answer, of so many bytes: a scrape of seventy torrents is not one announce. */
-export const unitsOf = (asked: number, answered: number): number => 1 + (asked >>> 9) + (answered >>> 10)
+/**
+ * Returns the cost of a request and its response from their sizes, so that a large scrape costs more than one
+ * announce.
+ */
+export const unitsOf = (requestBytes: number, responseBytes: number): number =>
+  1 + (requestBytes >>> 9) + (responseBytes >>> 10)
 
-/** One address (of IPv6 a /64) with its connections. */
-export class Place {
-  /** Open connections. */
+/** Connection count and work budget of one client address (a /64 for IPv6). */
+export class AddressQuota {
+  /** Number of open connections. */
   open = 0
-  /** Most of them. */
+  /** Maximum number of open connections. */
   readonly most: number
   private readonly units: number
   private used = 0
@@ -35,7 +39,7 @@ export class Place {
     this.units = units
   }
 
-  /** Units left in turn number `turn`. */
+  /** Returns the units left in iteration number `turn`. */
   left(turn: number): number {
     if (this.turn !== turn) {
       this.turn = turn
@@ -49,56 +53,60 @@ export class Place {
   }
 }
 
-export class Turns {
+export class IterationBudget {
   private turn = 0
   private used = 0
 
-  /** A new turn begins. */
+  /** Starts a new iteration. */
   next(): void {
     this.turn = (this.turn + 1) | 0
     this.used = 0
   }
 
-  /** Has this turn room for anybody? */
+  /** True if the iteration's total budget is not used up. */
   get room(): boolean {
-    return this.used < TURN_UNITS
+    return this.used < ITERATION_UNITS
   }
 
-  /** And for this address? */
-  roomFor(place: Place): boolean {
-    return this.used < TURN_UNITS && place.left(this.turn) > 0
+  /** True if neither the total budget nor the address's budget is used up. */
+  roomFor(quota: AddressQuota): boolean {
+    return this.used < ITERATION_UNITS && quota.left(this.turn) > 0
   }
 
-  use(place: Place, units: number): void {
+  use(quota: AddressQuota, units: number): void {
     this.used += units
-    place.use(units)
+    quota.use(units)
   }
 }
 
-export class Places {
-  private readonly places = new Map<string, Place>()
+export class AddressQuotas {
+  private readonly quotas = new Map<string, AddressQuota>()
   private readonly most: number
-  /** A proxy speaks for many clients: it may have all. */
-  private readonly proxies = new Place(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
+  /** The quota shared by trusted proxies. It is unlimited, because a proxy represents many clients. */
+  private readonly proxies = new AddressQuota(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
 
-  /** `most` connections for one address. */
+  /** The argument is the connection limit of one address. */
   constructor(most: number) {
     this.most = most
   }
 
-  /** The place of an address; it is kept while `enter` was called more often than `leave`. */
-  of(asker: Asker, trusted: boolean): Place {
+  /**
+   * Returns the quota of an address. It is retained only while `enter` has been called more often than
+   * `leave`.
+   */
+  of(client: ClientAddress, trusted: boolean): AddressQuota {
     if (trusted) return this.proxies
-    return this.places.get(keyOf(asker)) ?? new Place(this.most, ADDRESS_UNITS)
+    return this.quotas.get(addressKeyOf(client)) ?? new AddressQuota(this.most, ADDRESS_UNITS)
   }
 
-  enter(place: Place, asker: Asker): void {
-    if (place.open++ === 0 && place !== this.proxies) this.places.set(keyOf(asker), place)
+  enter(quota: AddressQuota, client: ClientAddress): void {
+    if (quota.open++ === 0 && quota !== this.proxies) this.quotas.set(addressKeyOf(client), quota)
   }
 
-  leave(place: Place, asker: Asker): void {
-    if (--place.open === 0 && place !== this.proxies) this.places.delete(keyOf(asker))
+  leave(quota: AddressQuota, client: ClientAddress): void {
+    if (--quota.open === 0 && quota !== this.proxies) this.quotas.delete(addressKeyOf(client))
   }
 }
 
-export const keyOf = ({ v6, words }: Asker): string => (v6 ? `${words[0]}:${words[1]}` : String(words[0]))
+export const addressKeyOf = ({ v6, words }: ClientAddress): string =>
+  v6 ? `${words[0]}:${words[1]}` : String(words[0])

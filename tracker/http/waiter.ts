@@ -1,22 +1,24 @@
-// Who waits for an answer by HTTP, and what is kept of the request until its outcome is known. Types only.
+// Types for deferred HTTP responses: the recipient, and the request state that is kept until the commit
+// outcome is known.
 
-import type { Parked } from '../threads/pending.ts'
-import type { Asker } from './address.ts'
-import type { Form } from './form.ts'
+import type { PendingCommit } from '../threads/pending.ts'
+import type { ClientAddress } from './address.ts'
+import type { RequestCodec } from './form.ts'
 
 /**
- * A connection, or a call. `answer` is called once for a parked request, unless the client is `gone`.
+ * The recipient of a deferred response: a connection or an RPC. `answer` is called once, unless the client
+ * has disconnected (`gone`).
  */
 export interface Waiter {
   readonly gone: boolean
-  /** Null: a query and a bencoded body (BEP 3). */
-  readonly form: Form | null
+  /** The request's codec. Null means a BEP 3 query with a bencoded response. */
+  readonly form: RequestCodec | null
   answer(status: number, body: string): void
 }
 
-export type ParkedChange = Parked & {
+export type PendingHttpChange = PendingCommit & {
   readonly waiter: Waiter
-  readonly asker: Asker
+  readonly asker: ClientAddress
   readonly want: number
   readonly compact: boolean
   readonly peerIds: boolean

@@ -1,5 +1,5 @@
-// One behaviour whichever way a request comes: plain, through the general parser, in pieces, as HTTP/1.0,
-// with its sending side closed. Each case by all of them.
+// Tests that a request gets the same response however it is sent: on the fast path, through the general
+// parser, fragmented, as HTTP/1.0, or half-closed. Every case runs in every variant.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -10,14 +10,14 @@ import { hash, query, setUp } from './client.case.ts'
 
 const { port, front, replica } = await setUp(null, { trustedProxies: ['127.0.0.2'] })
 
-type Way = {
+type Variant = {
   readonly request: (method: string, target: string) => string
-  /** The client has nothing more to say, and says so at once. */
+  /** If true, the client closes its sending side right after the request. */
   readonly halfClosed?: boolean
   readonly pieces?: number
 }
 const close = 'Host: t\r\nConnection: close\r\n\r\n'
-const WAYS: { readonly [name: string]: Way } = {
+const VARIANTS: { readonly [name: string]: Variant } = {
   plain: { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${close}` },
   'in pieces': { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${close}`, pieces: 7 },
   'half-closed': {
@@ -51,8 +51,8 @@ const WAYS: { readonly [name: string]: Way } = {
   },
 }
 
-/** The last response to what is sent, once the server has closed the connection. */
-async function answer({ request, halfClosed, pieces = 1 }: Way, method: string, target: string) {
+/** Sends a request and returns the last response once the server has closed the connection. */
+async function send({ request, halfClosed, pieces = 1 }: Variant, method: string, target: string) {
   const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true })
   let got = ''
   socket.on('data', (chunk) => {
@@ -79,7 +79,7 @@ const bare = `/announce?info_hash=${'%33'.repeat(20)}&peer_id=${'a'.repeat(20)}&
 const scrape = (count: number) => `/scrape?${scrapeQuery(Array.from({ length: count }, (_, i) => hash(i)))}`
 const last = announce(9, '&event=%73topped')
 
-/** Method, target, status, what the answer must show; for all ways alike. */
+/** Each case has a name, a method, a target, the expected status and a pattern for the body. */
 const CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
   ['a join', 'GET', announce(1), 200, /10:incompletei[1-9]\d*e/],
   ['a leave, percent-encoded', 'GET', last, 200, /5:peers0:/],
@@ -116,28 +116,28 @@ const CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
   ['an unknown page', 'GET', '/annouce', 404, /\/announce/],
   ['a target that is too long', 'GET', `/announce?${'a'.repeat(9000)}`, 414, /longer than/],
 ]
-for (const [way, how] of Object.entries(WAYS))
-  for (const [name, method, target, status, shows] of CASES)
+for (const [way, variant] of Object.entries(VARIANTS))
+  for (const [name, method, target, status, pattern] of CASES)
     test(`${way}: ${name}`, async () => {
-      const { status: got, head, body } = await answer(how, method, target)
+      const { status: got, head, body } = await send(variant, method, target)
       assert.equal(got, status, head + body)
       if (got === 414) return
-      assert.match(body, shows)
+      assert.match(body, pattern)
       const length = Number(/Content-Length: (\d+)/.exec(head)![1])
       if (method !== 'HEAD') assert.equal(length, body.length)
       if (got === 405) assert.match(head, /Allow: GET/)
     })
 
-test('a half-closed client gets the answer that its change was waited for', async () => {
+test('a half-closed client gets the response to an announce that awaited commit', async () => {
   replica.outcome = null
-  const waits = answer(WAYS['half-closed']!, 'GET', announce(8))
+  const pending = send(VARIANTS['half-closed']!, 'GET', announce(8))
   while (front.counters().parkedNow === 0) await new Promise((resolve) => setImmediate(resolve))
   replica.outcome = 1
   replica.turn()
-  assert.equal((await waits).status, 200)
+  assert.equal((await pending).status, 200)
 })
 
-const BROKEN: readonly (readonly [string, string, number])[] = [
+const MALFORMED: readonly (readonly [string, string, number])[] = [
   ['text', 'nonsense\r\n\r\n', 400],
   ['TLS', '\x16\x03\x01\x02\x00\x01\x00\x01', 400],
   ['a bare line feed', 'GET /livez HTTP/1.1\nHost: t\n\n', 400],
@@ -153,20 +153,20 @@ const BROKEN: readonly (readonly [string, string, number])[] = [
   ['a head without end', `GET /livez HTTP/1.1\r\nHost: t\r\nA: ${'a'.repeat(17_000)}`, 431],
   ['half a request', 'GET /livez HTTP/1.1\r\nHos', 400],
 ]
-for (const [name, text, status] of BROKEN)
-  test(`refused, and the connection ends: ${name}`, async () => {
-    const way: Way = { request: () => text, halfClosed: name === 'half a request' }
-    const { status: got, head } = await answer(way, '', '')
+for (const [name, text, status] of MALFORMED)
+  test(`rejects a malformed request and closes the connection: ${name}`, async () => {
+    const way: Variant = { request: () => text, halfClosed: name === 'half a request' }
+    const { status: got, head } = await send(way, '', '')
     assert.equal(got, status)
     assert.match(head, /Connection: close/)
   })
 
-test('a body is not read as the next request', async () => {
+test('does not parse a request body as the next request', async () => {
   const inner = `GET ${announce(1)} HTTP/1.1\r\nHost: t\r\n\r\n`
   const before = front.counters().announces
   for (const length of [`Content-Length: ${inner.length}`, 'Transfer-Encoding: chunked']) {
-    const way: Way = { request: () => `GET /livez HTTP/1.1\r\nHost: t\r\n${length}\r\n\r\n${inner}` }
-    const { status, head } = await answer(way, '', '')
+    const way: Variant = { request: () => `GET /livez HTTP/1.1\r\nHost: t\r\n${length}\r\n\r\n${inner}` }
+    const { status, head } = await send(way, '', '')
     assert.equal(status, 200)
     assert.match(head, /Connection: close/)
   }

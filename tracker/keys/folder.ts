@@ -1,6 +1,6 @@
-// The data folder: made for its owner alone, mended where an older version left it open, and tried before
-// anything depends on it. Refuses: to start on a folder that takes nothing, and to close folders that hold
-// other things than a replica's.
+// Prepares the data directory. It is created with owner-only permissions, permissions that an older version
+// left open are tightened, and a test write makes startup fail early if it is unusable. The mode of a
+// directory that also holds unrelated files is not changed.
 
 import {
   accessSync,
@@ -21,7 +21,7 @@ import {
 import { dirname, join, resolve } from 'node:path'
 import { IO, NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
 
-/** The folder cannot be used: the message says which, why, and what to do. */
+/** The data directory cannot be used. The message gives the path, the cause and the remedy. */
 export class FolderError extends Error {
   readonly exitCode: number
   constructor(message: string, exitCode: number) {
@@ -32,47 +32,58 @@ export class FolderError extends Error {
 
 const FOLDER_MODE = 0o700
 const FILE_MODE = 0o600
-const OTHERS = 0o077
-/** What is written to try the disk, bytes. */
-const TRIAL_BYTES = 16 * 1024
-/** Most files and folders that are looked at. */
-const LOOKED_AT_MOST = 10_000
-/** What a data folder holds. One with anything else in it is not closed: it is also somebody else's. */
-const OURS =
+const GROUP_OTHER_BITS = 0o077
+/** Size of the test write, in bytes. */
+const TEST_WRITE_BYTES = 16 * 1024
+/** Maximum number of files and directories to check. */
+const MAX_CHECKED_PATHS = 10_000
+/**
+ * Matches the entries of a data directory. A directory with any other entry is shared, so its own mode is not
+ * changed.
+ */
+const OWN_ENTRY =
   /^(replica|network\.key|push\.json(\.part)?|(allow|deny)-list\.seen|lost\+found|r\d|\.trial-\d+)$/
 
 /**
- * Makes the folder, gives it and what is in it to its owner alone, and writes to it. Returns how many files
- * and folders others could read until now. Throws FolderError.
+ * Creates the data directory, restricts it and its contents to the owner, and tests that it is writable.
+ * Returns the number of files and directories whose permissions were tightened. Throws FolderError.
  */
 export function prepareFolder(path: string): number {
   let at = path
   try {
     makeFolder(path)
     const names = readdirSync(path)
-    const paths = names.filter((name) => OURS.test(name) && !/^r\d$/.test(name)).map((n) => join(path, n))
-    if (names.every((name) => OURS.test(name))) paths.push(path)
-    let mended = 0
-    for (let i = 0; i < paths.length && i < LOOKED_AT_MOST; i++) {
+    const paths = names
+      .filter((name) => OWN_ENTRY.test(name) && !/^r\d$/.test(name))
+      .map((n) => join(path, n))
+    if (names.every((name) => OWN_ENTRY.test(name))) paths.push(path)
+    let fixed = 0
+    for (let i = 0; i < paths.length && i < MAX_CHECKED_PATHS; i++) {
       at = paths[i]!
       const found = lstatSync(at, { throwIfNoEntry: false })
-      // A replica that runs here takes old files of its log away, and others' folders are not followed.
+      // A running replica may delete old log files meanwhile. Do not follow symlinks or enter lost+found.
       if (found === undefined || found.isSymbolicLink() || at.endsWith('lost+found')) continue
-      if (closed(at, found)) mended++
+      if (restrictToOwner(at, found)) fixed++
       accessSync(at, constants.R_OK | constants.W_OK | (found.isDirectory() ? constants.X_OK : 0))
       if (found.isDirectory() && at !== path) paths.push(...readdirSync(at).map((name) => join(at, name)))
     }
     at = path
     tryToWrite(path)
-    return mended
+    return fixed
   } catch (error) {
     throw folderError(path, at, error)
   }
 }
 
-/** Closed now, and open to others before? Only its owner can do that; a mounted volume may be another's. */
-function closed(path: string, found: { mode: number; uid: number; isDirectory(): boolean }): boolean {
-  if ((found.mode & OTHERS) === 0 || found.uid !== process.getuid?.()) return false
+/**
+ * Removes group and other permissions and returns true if there were any. Skips paths owned by another user,
+ * such as a mounted volume.
+ */
+function restrictToOwner(
+  path: string,
+  found: { mode: number; uid: number; isDirectory(): boolean },
+): boolean {
+  if ((found.mode & GROUP_OTHER_BITS) === 0 || found.uid !== process.getuid?.()) return false
   chmodSync(path, found.isDirectory() ? FOLDER_MODE : FILE_MODE)
   return true
 }
@@ -81,7 +92,7 @@ function tryToWrite(folder: string): void {
   const path = join(folder, `.trial-${process.pid}`)
   const file = openSync(path, 'w', FILE_MODE)
   try {
-    const bytes = Buffer.alloc(TRIAL_BYTES, 1)
+    const bytes = Buffer.alloc(TEST_WRITE_BYTES, 1)
     for (let at = 0; at < bytes.length; ) at += writeSync(file, bytes, at)
     fsyncSync(file)
   } finally {
@@ -91,8 +102,8 @@ function tryToWrite(folder: string): void {
 }
 
 /**
- * Folder by folder: Node's own recursive mkdir never returns where a file system refuses new folders with
- * ENOENT (/proc).
+ * Creates the directory one level at a time. Node's recursive mkdir never returns on a file system that
+ * rejects new directories with ENOENT, such as /proc.
  */
 function makeFolder(path: string): void {
   try {
@@ -108,33 +119,35 @@ function makeFolder(path: string): void {
 }
 
 const FULL = /ENOSPC|EDQUOT|No space left|quota exceeded/i
-const SCARCE = /EMFILE|ENFILE|ENOMEM|Too many open files|Cannot allocate memory/i
+const OUT_OF_RESOURCES = /EMFILE|ENFILE|ENOMEM|Too many open files|Cannot allocate memory/i
 const READ_ONLY = /EROFS|Read-only file system/i
 const FORBIDDEN = /EACCES|EPERM|Permission denied|Operation not permitted/i
 
-/** What an error of the data folder `path` means, met at `at`, and what a person can do. */
+/**
+ * Converts an error that occurred at `at`, inside the data directory `path`, into a FolderError with advice.
+ */
 export function folderError(path: string, at: string, error: unknown): FolderError {
   let text = ''
   for (let e = error; e instanceof Error; e = e.cause) text += `${e.message}\n`
-  const place = `data folder ${path}`
+  const subject = `data folder ${path}`
   if (FULL.test(text))
     return new FolderError(
-      `${place}: the disk is full or a quota is used up (${freeText(path)}). Nothing is lost: make room, and start it again`,
+      `${subject}: the disk is full or a quota is used up (${freeText(path)}). Nothing is lost: make room, and start it again`,
       TEMPORARY,
     )
-  if (SCARCE.test(text))
-    return new FolderError(`${place}: the system has no files or memory left: ${text.trim()}`, TEMPORARY)
+  if (OUT_OF_RESOURCES.test(text))
+    return new FolderError(`${subject}: the system has no files or memory left: ${text.trim()}`, TEMPORARY)
   if (READ_ONLY.test(text))
     return new FolderError(
-      `${place} lies on a read-only file system: mount it for writing (the kernel's log says whether a fault of the disk did it), or name another folder with --data-dir`,
+      `${subject} lies on a read-only file system: mount it for writing (the kernel's log says whether a fault of the disk did it), or name another folder with --data-dir`,
       NO_PERMISSION,
     )
   if (FORBIDDEN.test(text))
     return new FolderError(
-      `${place}: user ${process.getuid?.() ?? ''} may not use ${at}${ownerText(at)}. Give it to that user (chown -R), start as its owner, or name another folder with --data-dir`,
+      `${subject}: user ${process.getuid?.() ?? ''} may not use ${at}${ownerText(at)}. Give it to that user (chown -R), start as its owner, or name another folder with --data-dir`,
       NO_PERMISSION,
     )
-  return new FolderError(`${place}: ${text.trim()}; --data-dir names another one`, IO)
+  return new FolderError(`${subject}: ${text.trim()}; --data-dir names another one`, IO)
 }
 
 function freeText(path: string): string {

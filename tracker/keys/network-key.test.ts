@@ -1,5 +1,5 @@
-// The network key with a real file system: made once, read whole or not at all, followed while it changes;
-// its tokens and names.
+// Tests the network key file on a real file system: creation, atomic reads, live reloading, and the tokens
+// and names derived from a key.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -43,17 +43,17 @@ async function watched(t: TestContext, path: string): Promise<WatchedKeys> {
   return keys
 }
 
-test('tokens and names of keys are those that the operator makes', () => {
+test('derives the same tokens and key names as the operator', () => {
   for (const key of ['o'.repeat(40), 'n'.repeat(40), '0123456789abcdef0123456789abcdef']) {
     assert.equal(controlToken(key), wire.controlToken(key, hkdfSync))
     assert.equal(networkKeyName(key), wire.networkKeyName(key, hkdfSync))
   }
 })
 
-test('a key file with several keys: the first is in use, and a change of the file counts without a start', async (t) => {
+test('reloads a file with several keys without a restart and keeps the keys if it becomes invalid', async (t) => {
   const folder = folderOf(t)
   const [old, fresh] = ['o'.repeat(32), 'f'.repeat(40)]
-  // As a mounted secret lies there: a link to a folder that is exchanged.
+  // Mimic a mounted Kubernetes Secret: a symlink to a directory that is swapped.
   const write = (version: string, text: string): void => {
     mkdirSync(join(folder, version))
     writeFileSync(join(folder, version, 'key'), text)
@@ -65,8 +65,8 @@ test('a key file with several keys: the first is in use, and a change of the fil
   const path = join(folder, 'key')
   assert.deepEqual((await readNetworkKeys(path)).keys, [old])
   const keys = await watched(t, path)
-  const told: string[][] = []
-  keys.follow((now) => told.push([...now]))
+  const updates: string[][] = []
+  keys.follow((now) => updates.push([...now]))
   write('2', ` ${old}\r\n\n${fresh}\n${old}\n`)
   await keys.look()
   write('3', `${fresh}\nhunter2\n`)
@@ -77,54 +77,54 @@ test('a key file with several keys: the first is in use, and a change of the fil
   await keys.look()
   assert.deepEqual([keys.keys, keys.fault], [[fresh], ''])
   await keys.look()
-  assert.deepEqual(told, [[old, fresh], [fresh]])
+  assert.deepEqual(updates, [[old, fresh], [fresh]])
   assert.match(networkKeyName(old), /^[0-9a-f]{24}$/)
   writeFileSync(path, Array.from({ length: 9 }, (_, i) => `${i}`.repeat(32)).join('\n'))
   await assert.rejects(readNetworkKeys(path), /9 lines; 8 keys are the most/)
 })
 
-test('a key file that is still being written takes no key away', async (t) => {
+test('keeps all keys while the key file is being rewritten', async (t) => {
   const path = join(folderOf(t), 'key')
   const [first, second] = ['a'.repeat(40), 'b'.repeat(40)]
   writeFileSync(path, `${first}\n${second}\n`)
   const keys = await watched(t, path)
-  // Written anew in place, piece by piece: each piece alone would be a good file.
-  const turned = ['c'.repeat(40), second, first]
-  for (let lines = 1; lines <= turned.length; lines++) {
+  // Rewrite the file in place, line by line. Every intermediate state is a valid key file.
+  const rotated = ['c'.repeat(40), second, first]
+  for (let lines = 1; lines <= rotated.length; lines++) {
     const until = performance.now() + 300
-    writeFileSync(path, `${turned.slice(0, lines).join('\n')}\n`)
+    writeFileSync(path, `${rotated.slice(0, lines).join('\n')}\n`)
     while (performance.now() < until) {
-      utimesSync(path, new Date(), new Date()) // As whoever still writes does.
+      utimesSync(path, new Date(), new Date()) // Simulates an active writer.
       assert.deepEqual(keys.keys, [first, second])
       await new Promise(setImmediate)
     }
   }
   await keys.look()
-  assert.deepEqual(keys.keys, turned)
+  assert.deepEqual(keys.keys, rotated)
 })
 
 test(
-  'what takes the place of the key file and is no file takes no key away, and nobody waits for it',
+  'keeps the keys without blocking when the key file is replaced by a pipe, device, directory or huge file',
   POSIX,
   async (t) => {
     const folder = folderOf(t)
     const path = join(folder, 'key')
     writeFileSync(path, `${'a'.repeat(40)}\n`)
     const keys = await watched(t, path)
-    for (const [make, fault] of [
+    for (const [make, expectedError] of [
       [() => execFileSync('mkfifo', [path]), /key: it is a named pipe, and only files are read/],
       [() => symlinkSync('/dev/zero', path), /key: it is a device/],
       [() => mkdirSync(path), /key: it is a folder/],
-      [() => truncateSync(openedAt(path), 2 ** 40), /has 1099511627776 bytes, at most 65536 are read/],
+      [() => truncateSync(createEmptyFile(path), 2 ** 40), /has 1099511627776 bytes, at most 65536 are read/],
       [() => undefined, /key: the file is not there/],
     ] as const) {
       rmSync(path, { recursive: true })
       make()
       await keys.look()
-      assert.match(keys.fault, fault)
+      assert.match(keys.fault, expectedError)
       assert.deepEqual(keys.keys, ['a'.repeat(40)])
-      await assert.rejects(openNetworkKey(folder, path), fault)
-      if (String(fault).includes('not there')) writeFileSync(path, '')
+      await assert.rejects(openNetworkKey(folder, path), expectedError)
+      if (String(expectedError).includes('not there')) writeFileSync(path, '')
     }
     rmSync(path)
     writeFileSync(path, `${'a'.repeat(40)}\n`)
@@ -133,13 +133,13 @@ test(
   },
 )
 
-/** Makes it, for one that is to be longer than anything that is written. */
-const openedAt = (path: string): string => {
+/** Creates an empty file and returns its path, so that the caller can extend it to a huge sparse file. */
+const createEmptyFile = (path: string): string => {
   writeFileSync(path, '')
   return path
 }
 
-test('a network key is made once, private, and read back; poor ones are refused', async (t) => {
+test('creates a key once with mode 0600, reads it back, and rejects short or missing key files', async (t) => {
   const folder = folderOf(t)
   const first = await openNetworkKey(folder, null)
   assert.ok(first.made)

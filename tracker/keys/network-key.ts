@@ -1,7 +1,7 @@
-// The secrets of the cluster on disk, and the tokens of the control API made from them. One key a line: the
-// first is in use, further ones are taken, too, so that one can replace another without a stop. Refuses:
-// short keys, to wait for a file that does not answer, and showing keys or their tokens: only their file and
-// their names (hashes) are ever told.
+// Reads and watches the network key file, which holds the cluster's shared secrets, and derives the control
+// API tokens from them. The file has one key per line. The first is the active key and the others are also
+// accepted, which allows rotation without downtime. Short keys are rejected, and a hanging read can be
+// aborted. Messages contain only the file path and key names (hashes), never keys or tokens.
 
 import { hkdfSync, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
@@ -18,37 +18,37 @@ import {
 import { MAX_KEYS, pskOf } from '../replica/transport/psk.ts'
 import { folderError } from './folder.ts'
 
-/** The network key cannot be used; the message says what to do. */
+/** The network key cannot be used. The message says what to do. */
 export class NetworkKeyError extends Error {
   readonly exitCode: number
-  /** `passes`: it may be well again by itself. */
-  constructor(message: string, passes = false) {
+  /** `temporary` is true if the problem may resolve by itself. */
+  constructor(message: string, temporary = false) {
     super(message)
-    this.exitCode = passes ? TEMPORARY : USAGE
+    this.exitCode = temporary ? TEMPORARY : USAGE
   }
 }
 
-/** The key file in force: the one that was named, or the one in the data folder. */
+/** Returns the path of the key file: the configured one, or the default in the data directory. */
 export const networkKeyPath = (dataDir: string, file: string | null): string =>
   file ?? join(dataDir, 'network.key')
 
-/** What was read of a key file. */
+/** The content and metadata of a key file. */
 export type KeyFile = {
   readonly path: string
-  /** The one in use first; none where reading was told to stop. */
+  /** The keys, with the active one first. Empty if the read was aborted. */
   readonly keys: readonly string[]
-  /** Whose the file is, and who may read it. */
+  /** The file's permissions and owner. */
   readonly found: { readonly mode: number; readonly uid: number }
-  /** Another one once somebody has touched the file. */
+  /** A fingerprint that changes whenever the file is modified. */
   readonly stamp: string
 }
 
 export type NetworkKey = KeyFile & { readonly made: boolean }
 
 /**
- * Reads the network key. One is made (mode 0600) if the file of the data folder, which is there, is missing;
- * a file that was named must be there, so that a slip in its name does not split a cluster. Rejects:
- * NetworkKeyError, FolderError.
+ * Reads the network key. If no file is configured and the default file is missing, generates a key (mode
+ * 0600) in the data directory, which must exist. A configured file is never created, so that a typo in its
+ * path cannot split the cluster. Rejects with a NetworkKeyError or FolderError.
  */
 export async function openNetworkKey(
   dataDir: string,
@@ -74,12 +74,9 @@ export async function openNetworkKey(
 
 const NEVER = new AbortController().signal
 
-/**
- * The keys in `path`, a line each, without surrounding white space, as they are now. Rejects:
- * NetworkKeyError.
- */
+/** Reads the keys in `path`, one per line and trimmed. Rejects with a NetworkKeyError. */
 export async function readNetworkKeys(path: string, signal: AbortSignal = NEVER): Promise<KeyFile> {
-  const read = await new SettledFile(path, KEY_FILE_BYTES).now(signal)
+  const read = await new SettledFile(path, MAX_KEY_FILE_BYTES).now(signal)
   if (read.kind === 'fault') throw new NetworkKeyError(`network key ${path}: ${read.fault}`, read.passes)
   if (read.kind !== 'text') return { path, keys: [], found: { mode: 0, uid: 0 }, stamp: '' }
   return { path, keys: keysOfText(read.text, path), found: read.found, stamp: read.stamp }
@@ -102,32 +99,32 @@ function keysOfText(text: string, path: string): readonly string[] {
   return keys
 }
 
-/** More than all keys need. */
-const KEY_FILE_BYTES = 64 * 1024
+/** Maximum size of a key file. It is larger than the maximum number of keys needs. */
+const MAX_KEY_FILE_BYTES = 64 * 1024
 
 /**
- * Keys that follow their file: looked at all the time, asked at no cost. Half of a file would take away keys
- * that are in use, and what they opened: one that is still being written is not read.
+ * The network keys, reloaded in the background when their file changes. A file that is still being written is
+ * not read, because a partial file would revoke keys in use and end the sessions that they authenticated.
  */
 export class WatchedKeys extends WatchedFile<readonly string[]> {
-  /** From what was read at the start on. `everyMs`: between two looks, where there is more time. */
+  /** Starts from the keys read at startup. `everyMs` overrides the polling interval. */
   constructor({ path, keys, stamp }: Pick<KeyFile, 'path' | 'keys' | 'stamp'>, everyMs?: number) {
     const read = (text: string): readonly string[] => keysOfText(text, path)
     const [paths, stamps] = [[path], [stamp]]
-    super({ what: 'network key', paths, mostBytes: KEY_FILE_BYTES, read, value: keys, stamps, everyMs })
+    super({ what: 'network key', paths, mostBytes: MAX_KEY_FILE_BYTES, read, value: keys, stamps, everyMs })
   }
 
-  /** In force. */
+  /** The current keys. */
   get keys(): readonly string[] {
     return this.value
   }
 }
 
-/** What a key is called where it must be told apart from others: 12 bytes of a hash, hexadecimal. */
+/** Returns a non-secret name for a key: 12 bytes of a hash, in hex. */
 export const networkKeyName = (networkKey: string): string => pskOf(networkKey).identity.replace(/^skep-/, '')
 
-/** The bearer token of the control API. */
+/** Derives the bearer token of the control API. */
 export const controlToken = (networkKey: string): string => tokenOf(networkKey, hkdfSync)
 
-/** The bearer token that only reads: lists of swarms and their peers. */
+/** Derives the read-only bearer token, which can list swarms and their peers. */
 export const listingToken = (networkKey: string): string => listingTokenOf(networkKey, hkdfSync)

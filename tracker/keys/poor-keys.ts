@@ -1,25 +1,25 @@
-// What is wrong with a network key that can be used: others can read its file, or it can be guessed.
-// Refuses: refusing it; whoever has such a key needs it until all replicas have the next one.
+// Warnings about a usable network key: its file is readable by other users, or it is easy to guess. Such a
+// key is not rejected, because it is needed until all replicas have its replacement.
 
 import { deflateRawSync } from 'node:zlib'
 import type { KeyFile } from './network-key.ts'
 
-/** A key that can be told in fewer bits can be tried out. */
-export const BITS_LEAST = 75
-/** Letters of words tell less than they could, bits each. */
-const WORD_BITS = 2
+/** Minimum estimated entropy of a key, in bits. A key with less can be brute-forced. */
+export const MIN_KEY_BITS = 75
+/** Assumed entropy of natural-language text, in bits per character. */
+const BITS_PER_LETTER = 2
 
-/** Sentences for people; none where all is well. */
+/** Returns the warning messages for a key file, if any. */
 export function keyWarnings({ path, keys, found: { mode, uid } }: KeyFile): string[] {
   const warnings: string[] = []
   const own = uid === process.getuid?.()
-  // A mounted secret is often shared with the group of the process alone; that is not others.
+  // A mounted Secret is often readable by the process's group. Tolerate that if another user owns the file.
   if (process.platform !== 'win32' && (mode & (own ? 0o077 : 0o007)) !== 0)
     warnings.push(
       `network key ${path}: other users may read it (mode ${(mode & 0o777).toString(8)}), and with it everything this cluster says: chmod 600 ${path}`,
     )
   keys.forEach((key, i) => {
-    if (guessBits(key) < BITS_LEAST)
+    if (guessBits(key) < MIN_KEY_BITS)
       warnings.push(
         `network key ${path}, line ${i + 1}: it can be guessed. Make one with: openssl rand -hex 32 (docs/operations/cluster.md says how a key is changed while replicas run)`,
       )
@@ -27,9 +27,12 @@ export function keyWarnings({ path, keys, found: { mode, uid } }: KeyFile): stri
   return warnings
 }
 
-/** How many bits tell this key, at most: by its characters, its repetitions, its runs, and as words. */
+/**
+ * Estimates an upper bound on a key's entropy in bits, from character frequencies, repetition, runs and
+ * likeness to words.
+ */
 export function guessBits(whole: string): number {
-  const key = oncePeriod(whole)
+  const key = repeatingUnit(whole)
   const counts = new Map<string, number>()
   for (const c of key) counts.set(c, (counts.get(c) ?? 0) + 1)
   let bits = 0
@@ -41,12 +44,12 @@ export function guessBits(whole: string): number {
   }
   bits *= 1 - run / key.length
   if (/^[a-z]?[a-z\s_.-]*$/i.test(key) && !/[A-Z].*[a-z].*[A-Z]/.test(key))
-    bits = Math.min(bits, key.length * WORD_BITS)
+    bits = Math.min(bits, key.length * BITS_PER_LETTER)
   return Math.min(bits, deflateRawSync(key).length * 8)
 }
 
-/** What a key repeats, once. */
-function oncePeriod(key: string): string {
+/** Returns the shortest prefix that the key repeats, or the whole key if it is not periodic. */
+function repeatingUnit(key: string): string {
   for (let period = 1; period <= key.length / 2; period++)
     if (key.startsWith(key.slice(period))) return key.slice(0, period)
   return key

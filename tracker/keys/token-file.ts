@@ -1,25 +1,28 @@
-// A bearer token that somebody was given: in a file, or in the variable that programs are given. Refuses: to
-// print it; errors name where it came from.
+// Reads a bearer token from a file or an environment variable. Errors name the source and never include the
+// token.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { SettledFile } from '@skep/cli/settled-file.ts'
 
-/** Instead of a token that is made from the network key. */
+/** Environment variable with a token to use instead of the one derived from the network key. */
 const TOKEN_VARIABLE = 'SKEP_TOKEN'
 const TOKEN = /^[\w.~+/=-]{16,4096}$/
-const TOKEN_FILE_BYTES = 4200
+const MAX_TOKEN_FILE_BYTES = 4200
 const NEVER = new AbortController().signal
 
-/** For commander. */
+/** The option definition for commander. */
 export const TOKEN_FILE = [
   '--token-file <file>',
   `A token, instead of one made from the network key. [${TOKEN_VARIABLE}]`,
 ] as const
 
-/** Where it is, and how to read it; null: neither a file nor the variable was given. */
+/**
+ * A token's source and a function that reads it. `givenToken` returns null if neither a file nor the variable
+ * is set.
+ */
 export type GivenToken = {
   readonly source: string
-  /** Rejects: UsageError. */
+  /** Rejects with a UsageError if the token is unreadable or malformed. */
   readonly read: () => Promise<string>
 }
 
@@ -31,7 +34,7 @@ export function givenToken(path: string | undefined, environment: NodeJS.Process
 }
 
 async function readToken(path: string | null, variable: string, source: string): Promise<string> {
-  const read = path === null ? null : await new SettledFile(path, TOKEN_FILE_BYTES).now(NEVER)
+  const read = path === null ? null : await new SettledFile(path, MAX_TOKEN_FILE_BYTES).now(NEVER)
   if (read?.kind === 'fault') throw new UsageError(`--token-file ${path}: ${read.fault}`)
   const token = (read?.kind === 'text' ? read.text : variable).trim()
   if (!TOKEN.test(token)) throw new UsageError(`${source} holds no token: skep ctl token prints one`)

@@ -1,51 +1,51 @@
-// What has changed in the table, for all that watch it together. The swarms' sequence numbers are compared
-// with those of the last look, so that a look costs a read a torrent, and only what has changed is read. A
-// watcher remembers a number: the look up to which it was told. Refuses: to remember what a torrent was like
-// before, and more torrents that are gone than its limit; who comes later than that begins anew.
+// Detects changes in the swarm table for all watchers at once. Each scan compares every torrent's sequence
+// number with that of the previous scan, so it costs one read per torrent and only changed torrents are read
+// in full. A watcher only has to remember the last scan that it was sent. Removals are kept in a bounded
+// list; a watcher that falls further behind must start over.
 
 import { C_TORRENT_TOP, RECORD, T_SEQUENCE } from '../swarm/layout.ts'
 import { publicationWords } from '../swarm/publications.ts'
 import { SwarmRow } from '../swarm/row.ts'
 import type { Store } from '../swarm/store.ts'
 
-/** Torrents that are gone, remembered for those who were told of them. */
-const GONE_MOST = 65_536
-/** Of each torrent: its info_hash, then what a list shows of it. */
+/** Maximum number of removed torrents that are remembered. */
+const MAX_REMOVALS = 65_536
+/** 32-bit words stored per torrent: 5 for the info hash and 4 for the listed values. */
 const WORDS = 9
 
 export type Gone = { readonly number: number; readonly hash: Uint8Array<ArrayBuffer> }
 
 export class Changes {
-  /** Looks so far. */
+  /** Number of scans so far. */
   look = 0
-  /** Torrents of the last look have numbers below. */
+  /** Upper bound on the torrent numbers in the last scan. */
   top = 0
-  /** By torrent: the look at which anything that lists show was different; 0: none was there. */
+  /** By torrent number, the scan in which its listed values last changed. 0 means that the slot is empty. */
   at = new Uint32Array(0)
-  /** Torrents that ever went; the last ones of them are in `gone`. */
+  /** Total number of removals. The most recent ones are in `gone`. */
   goneCount = 0
   private gone: Gone[] = []
   private sequences = new Int32Array(0)
   private seen = new Int32Array(0)
   private readonly store: Store
   private readonly row: SwarmRow
-  private readonly goneMost: number
+  private readonly maxRemovals: number
 
-  /** Remembers `goneMost` of those that are gone. */
-  constructor(store: Store, goneMost = GONE_MOST) {
+  /** The second argument limits the number of remembered removals. */
+  constructor(store: Store, maxRemovals = MAX_REMOVALS) {
     this.store = store
-    this.goneMost = goneMost
+    this.maxRemovals = maxRemovals
     this.row = new SwarmRow(store)
   }
 
-  /** Takes note of what has changed since the last time. */
+  /** Scans the table and records the changes since the previous scan. */
   next(): void {
     const { torrents, control } = this.store
     const top = control[C_TORRENT_TOP]!
     this.look++
     if (top > this.sequences.length) this.grow(top)
-    // A snapshot may be of a smaller table.
-    for (let number = top; number < this.top; number++) this.goes(number)
+    // The table may have shrunk after a snapshot was restored.
+    for (let number = top; number < this.top; number++) this.recordRemoval(number)
     this.top = top
     const { sequences } = this
     for (let number = 0, k = T_SEQUENCE; number < top; number++, k += RECORD)
@@ -53,9 +53,13 @@ export class Changes {
   }
 
   private grow(top: number): void {
-    const room = Math.max(1024, 2 ** Math.ceil(Math.log2(top)))
-    const [sequences, at, seen] = [new Int32Array(room), new Uint32Array(room), new Int32Array(room * WORDS)]
-    // No sequence number is this: all are read.
+    const capacity = Math.max(1024, 2 ** Math.ceil(Math.log2(top)))
+    const [sequences, at, seen] = [
+      new Int32Array(capacity),
+      new Uint32Array(capacity),
+      new Int32Array(capacity * WORDS),
+    ]
+    // -1 matches no sequence number, so all new slots are read.
     sequences.fill(-1).set(this.sequences)
     at.set(this.at)
     seen.set(this.seen)
@@ -64,18 +68,18 @@ export class Changes {
 
   private changed(number: number): void {
     const { row, seen } = this
-    const there = row.read(number * RECORD)
+    const exists = row.read(number * RECORD)
     if (row.busy) return
-    const same = there && this.at[number] !== 0 && this.isOf(row, number)
-    if (!same) this.goes(number)
+    const same = exists && this.at[number] !== 0 && this.isOf(row, number)
+    if (!same) this.recordRemoval(number)
     this.sequences[number] = row.sequence
-    if (!there) return
+    if (!exists) return
     const o = number * WORDS
     const figures = [
       row.seeders,
       row.leechers,
       row.completed | 0,
-      row.published ? markOf(row.publication) : 0,
+      row.published ? publicationHash(row.publication) : 0,
     ]
     if (same && figures.every((figure, i) => seen[o + 5 + i] === figure)) return
     seen.set(row.hash, o)
@@ -83,24 +87,30 @@ export class Changes {
     this.at[number] = this.look
   }
 
-  /** Is a row that of the torrent that has this number here? The table may be further than the last look. */
+  /**
+   * True if the row is the torrent that the last scan saw under this number. The slot may have been reused
+   * since.
+   */
   isOf({ hash }: SwarmRow, number: number): boolean {
     for (let i = 0; i < 5; i++) if (this.seen[number * WORDS + i] !== hash[i]) return false
     return true
   }
 
-  /** Is a row as the last look has seen it? Else what it shows may be gone again before the next one. */
+  /**
+   * True if the row is unchanged since the last scan. Otherwise it may show a state that the next scan
+   * misses.
+   */
   isLooked({ sequence }: SwarmRow, number: number): boolean {
     return this.sequences[number] === sequence
   }
 
-  /** Nobody could read it now: it counts as different at the next look, too. */
+  /** Marks a torrent that could not be read as changed in the next scan too. */
   again(number: number): void {
     this.at[number] = this.look + 1
   }
 
-  /** Whatever was there is there no more. */
-  private goes(number: number): void {
+  /** Records the removal of the torrent in this slot, if any. */
+  private recordRemoval(number: number): void {
     if (this.at[number] === 0) return
     this.at[number] = 0
     this.sequences[number] = -1
@@ -108,19 +118,19 @@ export class Changes {
     const hash = new Uint8Array(this.seen.slice(from, from + 5).buffer)
     this.gone.push({ number, hash })
     this.goneCount++
-    // Half of them at once: each time one would move all.
-    if (this.gone.length > this.goneMost) this.gone = this.gone.slice(this.goneMost >>> 1)
+    // Drop half at once to amortize the cost of shifting the array.
+    if (this.gone.length > this.maxRemovals) this.gone = this.gone.slice(this.maxRemovals >>> 1)
   }
 
-  /** Those that went since `count` of them had gone, oldest first; null: they are not all remembered. */
+  /** Returns the removals after the first `count`, oldest first, or null if some are no longer remembered. */
   goneSince(count: number): readonly Gone[] | null {
     const missing = this.goneCount - count
     return missing > this.gone.length ? null : this.gone.slice(this.gone.length - missing)
   }
 }
 
-/** Other words, another number (FNV-1a over words); 0 is that of none. */
-function markOf(words: Int32Array): number {
+/** Returns a nonzero hash of a publication (FNV-1a over 32-bit words). 0 stands for no publication. */
+function publicationHash(words: Int32Array): number {
   let hash = 0x811c9dc5
   for (let i = 0; i < publicationWords(words[0]!); i++) hash = Math.imul(hash ^ words[i]!, 0x01000193)
   return hash | 1

@@ -1,12 +1,12 @@
-// Which swarms are meant: all, or those whose name has a text in it or whose info-hash begins with it.
-// Refuses: patterns; a text is taken as it is, but for the case of its letters.
+// Swarm filter. Matches a case-insensitive substring of the name or a prefix of the info hash. An empty
+// filter matches all swarms.
 
 import { nameOf } from '../swarm/publications.ts'
 import type { SwarmRow } from '../swarm/row.ts'
 
 export class Filter {
   readonly text: string
-  /** As digits of an info_hash; '': they are none. */
+  /** The text if it can be an info hash prefix, otherwise ''. */
   private readonly digits: string
 
   constructor(text: string) {

@@ -1,5 +1,4 @@
-// ListSwarms: a page of the table as messages. Refuses: nothing that the schema and the token of the page do
-// not.
+// Handler for ListSwarms, which returns one page of the swarm table.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
@@ -22,18 +21,18 @@ const ORDERS = {
   [ListOrder.ORDER_NAME]: 'name',
   [ListOrder.ORDER_AGE]: 'age',
 } as const
-/** Swarms a page where no number is said. */
-const PAGE_SWARMS = 100
+/** Default page size. */
+const DEFAULT_PAGE_SIZE = 100
 
-/** Throws ConnectError. */
+/** Returns the requested page. Throws `ConnectError` for an invalid page token. */
 export function listSwarms(
   store: Store,
   pages: Pages,
   { pageSize, pageToken, filter, order, reverse }: ListSwarmsRequest,
 ): MessageInitShape<typeof ListSwarmsResponseSchema> {
-  const wish = { order: ORDERS[order as keyof typeof ORDERS], reverse, filter }
+  const query = { order: ORDERS[order as keyof typeof ORDERS], reverse, filter }
   try {
-    const { rows, next, total } = pages.page(wish, pageSize || PAGE_SWARMS, pageToken, (row) =>
+    const { rows, next, total } = pages.page(query, pageSize || DEFAULT_PAGE_SIZE, pageToken, (row) =>
       listed(row, store.timeMs),
     )
     return { swarms: [...rows], nextPageToken: next, totalCount: total }
@@ -44,7 +43,7 @@ export function listSwarms(
   }
 }
 
-/** `nowMs`: cluster time. */
+/** Converts a row to a message. `nowMs` is the cluster time. */
 export const listed = (row: SwarmRow, nowMs: number): MessageInitShape<typeof ListedSwarmSchema> => ({
   infoHash: new Uint8Array(row.hash.buffer.slice(0)),
   ...{ seeders: row.seeders, leechers: row.leechers, completed: row.completed },

@@ -1,4 +1,4 @@
-// Lists and watches of swarms as clients see them, by each protocol alike, from the thread that makes them.
+// Tests ListSwarms and WatchSwarms end to end, over each protocol and through the listing thread.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -12,59 +12,67 @@ import {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { hash, until } from '../http/client.case.ts'
 import type { LocalReplicaOptions } from '../http/local.case.ts'
-import { READS, refused, service, WAYS, WRITES } from '../http/service.case.ts'
+import {
+  READ_TOKEN_HEADERS,
+  RPC_TRANSPORTS,
+  rpcErrorOf,
+  service,
+  WRITE_TOKEN_HEADERS,
+} from '../http/service.case.ts'
 import { publicationRecord } from '../swarm/publications.ts'
 import { startListing } from './start.ts'
 
 async function world(t: TestContext, way: string, local: LocalReplicaOptions = {}) {
-  const faults: unknown[] = []
+  const errors: unknown[] = []
   let listing: ReturnType<typeof startListing> | null = null
   const setup = await service(t, way, local, { list: (request) => listing!.call(request) })
-  listing = startListing(setup.replica.buffers, (error) => faults.push(error))
+  listing = startListing(setup.replica.buffers, (error) => errors.push(error))
   t.after(async () => {
     await listing.stop()
-    assert.deepEqual(faults, [])
+    assert.deepEqual(errors, [])
   })
   return setup
 }
 
-for (const way of Object.keys(WAYS)) {
-  test(`${way}: pages in an order, for holders of a token only`, async (t) => {
+for (const way of Object.keys(RPC_TRANSPORTS)) {
+  test(`${way}: ListSwarms returns sorted pages, requires a token and validates its input`, async (t) => {
     const { client, publish } = await world(t, way)
     for (const n of [1, 2, 3, 4, 5]) await publish(n, `Part ${n}`)
     await publish(6, 'other', {}, hash(3))
     const names: (string | undefined)[] = []
     let pageToken = ''
     do {
-      const wish = { pageSize: 2, pageToken, filter: 'PART', order: Order.ORDER_NAME, reverse: true }
-      const { swarms, nextPageToken, totalCount } = await client.listSwarms(wish, { headers: WRITES })
+      const query = { pageSize: 2, pageToken, filter: 'PART', order: Order.ORDER_NAME, reverse: true }
+      const { swarms, nextPageToken, totalCount } = await client.listSwarms(query, {
+        headers: WRITE_TOKEN_HEADERS,
+      })
       assert.equal(totalCount, 5)
       names.push(...swarms.map(({ publication }) => publication?.name))
       pageToken = nextPageToken
     } while (pageToken !== '')
     assert.deepEqual(names, ['Part 5', 'Part 4', 'Part 3', 'Part 2', 'Part 1'])
-    const { swarms } = await client.listSwarms({}, { headers: READS })
+    const { swarms } = await client.listSwarms({}, { headers: READ_TOKEN_HEADERS })
     assert.deepEqual([swarms[0]!.infoHash, swarms[0]!.seeders], [hash(3), 2])
-    assert.match(await refused(client.listSwarms({})), /^Unauthenticated: lists of swarms need a token/)
+    assert.match(await rpcErrorOf(client.listSwarms({})), /^Unauthenticated: lists of swarms need a token/)
     const wrong = { headers: { authorization: 'Bearer x' } }
-    assert.match(await refused(client.listSwarms({}, wrong)), /^Unauthenticated: wrong token/)
-    assert.match(await refused(client.watchSwarms({})[Symbol.asyncIterator]().next()), /^Unauthenticated/)
-    const headers = READS
+    assert.match(await rpcErrorOf(client.listSwarms({}, wrong)), /^Unauthenticated: wrong token/)
+    assert.match(await rpcErrorOf(client.watchSwarms({})[Symbol.asyncIterator]().next()), /^Unauthenticated/)
+    const headers = READ_TOKEN_HEADERS
     const short = { infoHashes: [hash(1), hash(1).slice(1)] }
-    const answer = client.watchSwarms(short, { headers })[Symbol.asyncIterator]().next()
-    assert.match(await refused(answer), /^InvalidArgument: info_hashes\[1\]: /)
-    assert.match(await refused(client.listSwarms({ pageSize: 1001 }, { headers })), /page_size/)
+    const response = client.watchSwarms(short, { headers })[Symbol.asyncIterator]().next()
+    assert.match(await rpcErrorOf(response), /^InvalidArgument: info_hashes\[1\]: /)
+    assert.match(await rpcErrorOf(client.listSwarms({ pageSize: 1001 }, { headers })), /page_size/)
     assert.match(
-      await refused(client.listSwarms({ pageToken: 'x' }, { headers })),
+      await rpcErrorOf(client.listSwarms({ pageToken: 'x' }, { headers })),
       /^InvalidArgument: page_token/,
     )
   })
 
-  test(`${way}: a watcher hears how it is, then what differs, and the peers it asks for`, async (t) => {
+  test(`${way}: WatchSwarms sends the initial state, then changes and the requested peers`, async (t) => {
     const { client, publish, from } = await world(t, way, { details: true })
     await publish(1, 'one')
     const gone = new AbortController()
-    const options = { headers: READS, signal: gone.signal }
+    const options = { headers: READ_TOKEN_HEADERS, signal: gone.signal }
     const all = client.watchSwarms({ periodMs: 100 }, options)[Symbol.asyncIterator]()
     const some = client
       .watchSwarms({ periodMs: 100, infoHashes: [hash(1)], peers: true }, options)
@@ -97,10 +105,10 @@ for (const way of Object.keys(WAYS)) {
 }
 
 const framed = (json: string): Buffer => Buffer.from(`\0\0\0\0${String.fromCharCode(json.length)}${json}`)
-const SAID = framed('{"periodMs":100}')
+const WATCH_REQUEST = framed('{"periodMs":100}')
 
-/** A watch by HTTP/1.1, as bytes. */
-function watchByHand(port: number, said = SAID): Socket {
+/** Starts a watch with a raw HTTP/1.1 request. */
+function rawWatch(port: number, said = WATCH_REQUEST): Socket {
   const socket = connect(port, '127.0.0.1')
   const head = ['POST /skep.tracker.v1.Tracker/WatchSwarms HTTP/1.1', 'Host: t', 'X-Forwarded-For: 8.8.8.8']
   head.push('Authorization: Bearer reads', 'Content-Type: application/connect+json')
@@ -109,10 +117,10 @@ function watchByHand(port: number, said = SAID): Socket {
   return socket
 }
 
-test('swarms are watched by hashes in hex digits, too', async (t) => {
+test('WatchSwarms accepts info hashes in hexadecimal', async (t) => {
   const { port, publish } = await world(t, 'gRPC')
   await publish(1, 'found by its digits')
-  const socket = watchByHand(port, framed(`{"infoHashes":["${Buffer.from(hash(1)).toString('hex')}"]}`))
+  const socket = rawWatch(port, framed(`{"infoHashes":["${Buffer.from(hash(1)).toString('hex')}"]}`))
   let text = ''
   for await (const piece of socket) {
     text += piece
@@ -121,9 +129,9 @@ test('swarms are watched by hashes in hex digits, too', async (t) => {
   assert.match(text, /found by its digits/)
 })
 
-test('a stream ends when its client closes its side, though nothing is said', async (t) => {
+test('an idle stream ends when the client closes its side', async (t) => {
   const { port, front } = await world(t, 'gRPC')
-  const socket = watchByHand(port)
+  const socket = rawWatch(port)
   await once(socket, 'data')
   socket.end()
   await until(() => front.counters().connectionsNow === 0)
@@ -133,34 +141,37 @@ test('a stream ends when its client closes its side, though nothing is said', as
     ...{ 'content-type': 'application/connect+json', 'x-forwarded-for': '8.8.8.8' },
   })
   stream.on('error', () => {})
-  stream.end(SAID)
+  stream.end(WATCH_REQUEST)
   await once(stream, 'data')
   session.destroy()
   await until(() => front.counters().connectionsNow === 0)
 })
 
-test('no more streams than an address may have, and a place is free again at once', async (t) => {
+test('streams are limited per address, and a closed stream frees its slot immediately', async (t) => {
   const { client, from, front } = await world(t, 'Connect in JSON over HTTP/1.1')
   const gone = new AbortController()
   const begin = (n: number) => {
-    const options = { headers: { ...READS, ...from(n) }, signal: gone.signal }
+    const options = { headers: { ...READ_TOKEN_HEADERS, ...from(n) }, signal: gone.signal }
     return client.watchSwarms({}, options)[Symbol.asyncIterator]().next()
   }
   await Promise.all(Array.from({ length: 16 }, () => begin(1)))
   assert.match(
-    await refused(begin(1)),
+    await rpcErrorOf(begin(1)),
     /^ResourceExhausted: there may be 64 streams at once, 16 of them from/,
   )
   assert.equal((await begin(2)).value?.anew, true)
   gone.abort()
   await until(() => front.counters().connectionsNow === 0)
   const again = new AbortController()
-  const stream = client.watchSwarms({}, { headers: { ...READS, ...from(1) }, signal: again.signal })
+  const stream = client.watchSwarms(
+    {},
+    { headers: { ...READ_TOKEN_HEADERS, ...from(1) }, signal: again.signal },
+  )
   assert.equal((await stream[Symbol.asyncIterator]().next()).value?.anew, true)
   again.abort()
 })
 
-test('a client that stops reading is told how things are when it goes on, and nothing piles up', async (t) => {
+test('updates for a stalled client are coalesced, and it gets the latest state when it resumes', async (t) => {
   const { port, replica, client, from } = await world(t, 'gRPC')
   const swarms = 3000
   const name = (n: number) => `${n} ${'x'.repeat(240)}`
@@ -173,14 +184,15 @@ test('a client that stops reading is told how things are when it goes on, and no
       )
   }
   await rename(1)
-  const socket = watchByHand(port)
+  const socket = rawWatch(port)
   const chunks: Buffer[] = []
   socket.on('data', (chunk: Buffer) => chunks.push(chunk))
   await once(socket, 'data')
   socket.pause()
-  // Each round would be 1.4 MB; what the kernel takes is some of them. Somebody who reads has heard each.
+  // Each round is 1.4 MB, and kernel buffers hold only a few. A second watcher confirms that each round was
+  // sent.
   const over = new AbortController()
-  const options = { headers: { ...READS, ...from(2) }, signal: over.signal }
+  const options = { headers: { ...READ_TOKEN_HEADERS, ...from(2) }, signal: over.signal }
   const reader = client.watchSwarms({ periodMs: 100 }, options)[Symbol.asyncIterator]()
   const rounds = 25
   for (let round = 2; round <= rounds; round++) {

@@ -1,4 +1,4 @@
-// What goes between the main thread and the one that lists swarms. Refuses: anything but data.
+// Messages between the main thread and the listing thread.
 
 import type { StoreBuffers } from '../swarm/layout.ts'
 
@@ -6,8 +6,8 @@ type Fields = readonly (readonly [string, string])[]
 
 export type ListingData = { readonly store: StoreBuffers }
 
-/** `id`: of a call, given by the main thread. */
-export type Order =
+/** A command from the main thread. `id` identifies a call and is assigned by the main thread. */
+export type ListingCommand =
   | {
       readonly kind: 'call'
       readonly id: number
@@ -16,28 +16,28 @@ export type Order =
       readonly path: string
       readonly fields: Fields
       readonly body: Uint8Array<ArrayBuffer>
-      /** Who asks, as the limits of clients count it. */
+      /** The client's key for per-client limits. */
       readonly client: string
     }
-  /** The next piece of a stream is wanted: the last one was taken. */
+  /** Requests a stream's next chunk after the previous one was consumed. */
   | { readonly kind: 'next'; readonly id: number }
-  /** Nobody waits for its answer any more. */
+  /** The client has disconnected. */
   | { readonly kind: 'gone'; readonly id: number }
-  /** No stream goes on: each ends as if its time were over. */
+  /** Ends all streams as if their lifetime had expired. */
   | { readonly kind: 'finish' }
   | { readonly kind: 'stop' }
 
-export type News =
+export type ListingEvent =
   | {
       readonly kind: 'answer'
       readonly id: number
       readonly status: number
       readonly header: Fields
-      /** Null: a stream, whose pieces are asked for. */
+      /** Null for a stream, whose chunks are requested with `next`. */
       readonly body: Uint8Array<ArrayBuffer> | null
       readonly trailer: Fields | null
     }
-  /** `bytes` null: that was the last one. */
+  /** A chunk of a stream. Null `bytes` marks the end. */
   | {
       readonly kind: 'piece'
       readonly id: number

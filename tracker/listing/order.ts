@@ -1,6 +1,6 @@
-// All swarms that a filter lets through, in an order: their numbers in the table, sorted. A number stays a
-// torrent's for as long as it lives, and is the same on every replica, so it parts those that are equal.
-// Refuses: to hold rows: whoever shows a page reads them anew.
+// Sorts the swarms that match a filter, and returns their torrent numbers. A number is stable for a torrent's
+// lifetime and identical on all replicas, so it serves as the tie-breaker. Rows are not retained; they are
+// reread when a page is served.
 
 import { C_TORRENT_TOP, RECORD } from '../swarm/layout.ts'
 import { nameOf } from '../swarm/publications.ts'
@@ -9,13 +9,13 @@ import type { Store } from '../swarm/store.ts'
 import { Filter } from './filter.ts'
 
 export type Order = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
-export type Wish = { readonly order: Order; readonly reverse: boolean; readonly filter: string }
+export type ListQuery = { readonly order: Order; readonly reverse: boolean; readonly filter: string }
 
-/** Behind all that have a name or an age. */
+/** Sort keys that place unpublished swarms last. */
 const LAST = 0xffffffff
 const LAST_NAME = '\u{10ffff}'
 
-/** What a swarm is sorted by; the smaller the sooner, without `reverse`. */
+/** Returns a swarm's sort key. Smaller keys come first unless the order is reversed. */
 export function keyOf(row: SwarmRow, order: Order): number | string {
   switch (order) {
     case 'size':
@@ -31,37 +31,37 @@ export function keyOf(row: SwarmRow, order: Order): number | string {
   }
 }
 
-/** Numbers of torrents, and how many of them were `shown` before. */
+/** Sorted torrent numbers, and how many of them were already shown on earlier pages. */
 export type Ordered = { readonly numbers: Uint32Array; readonly at: number }
 type Shown = (key: number | string, number: number) => boolean
 
-export function ordered(store: Store, wish: Wish, shown: Shown = () => false): Ordered {
-  const made = wish.order === 'name' ? byName(store, wish, shown) : byNumber(store, wish, shown)
-  if (wish.reverse) made.numbers.reverse()
-  return made
+export function ordered(store: Store, query: ListQuery, shown: Shown = () => false): Ordered {
+  const result = query.order === 'name' ? byName(store, query, shown) : byNumber(store, query, shown)
+  if (query.reverse) result.numbers.reverse()
+  return result
 }
 
-/** Calls `take` with each torrent that the filter lets through; `row` is overwritten by the next. */
-function each(store: Store, { filter }: Wish, take: (row: SwarmRow, number: number) => void): void {
+/** Calls `take` for each torrent that matches the filter. `row` is reused between calls. */
+function each(store: Store, { filter }: ListQuery, take: (row: SwarmRow, number: number) => void): void {
   const row = new SwarmRow(store)
-  const lets = new Filter(filter)
+  const matcher = new Filter(filter)
   const top = store.control[C_TORRENT_TOP]!
   for (let number = 0; number < top; number++)
-    if (row.read(number * RECORD) && lets.has(row)) take(row, number)
+    if (row.read(number * RECORD) && matcher.has(row)) take(row, number)
 }
 
-/** Key and number as one 64-bit number each, which typed arrays sort without a call for each comparison. */
-function byNumber(store: Store, wish: Wish, shown: Shown): Ordered {
+/** Packs each key and number into 64 bits, so that a typed array can sort them without a comparator. */
+function byNumber(store: Store, query: ListQuery, shown: Shown): Ordered {
   let words = new Uint32Array(2 * 1024)
   let count = 0
-  each(store, wish, (row, number) => {
+  each(store, query, (row, number) => {
     if (2 * count === words.length) {
       const more = new Uint32Array(4 * count)
       more.set(words)
       words = more
     }
     words[2 * count] = number
-    words[2 * count + 1] = keyOf(row, wish.order) as number
+    words[2 * count + 1] = keyOf(row, query.order) as number
     count++
   })
   new BigUint64Array(words.buffer, 0, count).sort()
@@ -74,9 +74,9 @@ function byNumber(store: Store, wish: Wish, shown: Shown): Ordered {
   return { numbers, at }
 }
 
-function byName(store: Store, wish: Wish, shown: Shown): Ordered {
+function byName(store: Store, query: ListQuery, shown: Shown): Ordered {
   const all: { readonly name: string; readonly number: number }[] = []
-  each(store, wish, (row, number) => all.push({ name: keyOf(row, 'name') as string, number }))
+  each(store, query, (row, number) => all.push({ name: keyOf(row, 'name') as string, number }))
   all.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : a.number - b.number))
   const at = all.filter(({ name, number }) => shown(name, number)).length
   return { numbers: Uint32Array.from(all, ({ number }) => number), at }

@@ -1,45 +1,47 @@
-// The main thread's side of the thread that lists swarms: begins it with the first call, hands calls over,
-// and hands back what it answers, of a stream a piece each time one is wanted. Refuses: more calls at once
-// than its limit, and to end the replica if that thread ends: it writes nothing, and the next call begins
-// another one.
+// The main thread's handle to the listing thread. It starts the thread on the first call, forwards calls, and
+// pulls stream chunks on demand. The thread is read-only, so its failure does not stop the replica; the next
+// call starts a new one.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import { type CallAnswer, type CallRequest, faultAnswer } from '../http/service.ts'
-import { keyOf } from '../http/turns.ts'
+import { type CallRequest, type CallResponse, errorCallResponse } from '../http/service.ts'
+import { addressKeyOf } from '../http/turns.ts'
 import type { StoreBuffers } from '../swarm/layout.ts'
 import { monotonicMs } from '../threads/state.ts'
-import type { ListingData, News, Order } from './messages.ts'
+import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
 
-/** Calls between request and answer, streams among them; further ones are told to try again. */
-const CALLS_MOST = 128
-/** How long the last words of streams may take, milliseconds. */
+/** Maximum number of concurrent calls, including streams. Further calls get Unavailable. */
+const MAX_CALLS = 128
+/** Time allowed for streams to end gracefully. */
 const FINISH_MS = 1000
-/** MiB of heap: a million names, while they are sorted, take some 200. */
+/** Heap limits in MiB. Sorting a million names takes about 200 MiB. */
 const HEAP = { maxYoungGenerationSizeMb: 16, maxOldGenerationSizeMb: 1024 }
 
 export type Listing = {
-  /** Of ListSwarms and WatchSwarms. Never rejects. */
-  call(request: CallRequest): Promise<CallAnswer>
-  /** Ends all streams in good order, so that their clients go elsewhere. */
+  /** Handles a ListSwarms or WatchSwarms call. Never rejects. */
+  call(request: CallRequest): Promise<CallResponse>
+  /** Ends all streams gracefully, so that their clients reconnect to another replica. */
   finish(): Promise<void>
   stop(): Promise<void>
 }
 
-/** `onEnd` hears why the thread ended, if it was not told to. */
+/** Creates the handle. `onEnd` is called with the error if the thread crashes. */
 export function startListing(store: StoreBuffers, onEnd: (error: unknown) => void): Listing {
   return new Lister(store, onEnd)
 }
 
 type Running = { readonly worker: Worker; readonly ended: Promise<void> }
-type Taker = (news: News | null) => void
-type Piece = Extract<News, { kind: 'piece' }>
+type EventCallback = (event: ListingEvent | null) => void
+type Piece = Extract<ListingEvent, { kind: 'piece' }>
 
 class Lister implements Listing {
   private readonly store: StoreBuffers
   private readonly onEnd: (error: unknown) => void
-  /** Who waits for the next word about a call; null: the thread has ended. */
-  private readonly asked = new Map<number, Taker>()
+  /**
+   * Callbacks that wait for the thread's next event, by call ID. They get null if the thread exits or the
+   * client disconnects.
+   */
+  private readonly pending = new Map<number, EventCallback>()
   private running: Running | null = null
   private stopped = false
   private count = 0
@@ -49,44 +51,47 @@ class Lister implements Listing {
     this.onEnd = onEnd
   }
 
-  async call({ signal, asker, ...request }: CallRequest): Promise<CallAnswer> {
-    if (this.stopped) return faultAnswer(503, 'unavailable', 'tracker is stopping')
-    if (this.asked.size >= CALLS_MOST)
-      return faultAnswer(503, 'unavailable', 'too many lists are asked for at once')
-    this.running ??= this.begin()
+  async call({ signal, asker, ...request }: CallRequest): Promise<CallResponse> {
+    if (this.stopped) return errorCallResponse(503, 'unavailable', 'tracker is stopping')
+    if (this.pending.size >= MAX_CALLS)
+      return errorCallResponse(503, 'unavailable', 'too many lists are asked for at once')
+    this.running ??= this.spawn()
     const { worker } = this.running
     const id = ++this.count
     const gone = (): void => {
-      worker.postMessage({ kind: 'gone', id } satisfies Order)
-      this.asked.get(id)?.(null)
+      worker.postMessage({ kind: 'gone', id } satisfies ListingCommand)
+      this.pending.get(id)?.(null)
     }
     const end = (): void => {
       signal.removeEventListener('abort', gone)
-      this.asked.delete(id)
+      this.pending.delete(id)
     }
     signal.addEventListener('abort', gone)
-    const client = asker === null ? '' : keyOf(asker)
-    const news = await this.ask(worker, { kind: 'call', id, client, ...request })
-    if (news?.kind !== 'answer') {
+    const client = asker === null ? '' : addressKeyOf(asker)
+    const event = await this.send(worker, { kind: 'call', id, client, ...request })
+    if (event?.kind !== 'answer') {
       end()
-      return faultAnswer(503, 'unavailable', 'the list could not be made; try again')
+      return errorCallResponse(503, 'unavailable', 'the list could not be made; try again')
     }
-    const trailer = news.trailer === null ? null : headersOf(news.trailer)
-    const answer = { status: news.status, header: headersOf(news.header), trailer }
-    if (news.body === null) return { ...answer, body: this.pieces(worker, id, trailer, end) }
+    const trailer = event.trailer === null ? null : headersOf(event.trailer)
+    const response = { status: event.status, header: headersOf(event.header), trailer }
+    if (event.body === null) return { ...response, body: this.pieces(worker, id, trailer, end) }
     end()
-    return { ...answer, body: news.body }
+    return { ...response, body: event.body }
   }
 
-  /** Resolves with what the thread says next about the call. */
-  private ask(worker: Worker, order: Extract<Order, { id: number }>): Promise<News | null> {
+  /** Sends a command and resolves with the thread's next event for that call. */
+  private send(
+    worker: Worker,
+    command: Extract<ListingCommand, { id: number }>,
+  ): Promise<ListingEvent | null> {
     return new Promise((resolve) => {
-      this.asked.set(order.id, resolve)
-      worker.postMessage(order)
+      this.pending.set(command.id, resolve)
+      worker.postMessage(command)
     })
   }
 
-  /** Ends early where the thread does: the client sees that the end is missing. */
+  /** Yields a stream's chunks. If the thread exits, it ends early and the client sees a truncated stream. */
   private async *pieces(
     worker: Worker,
     id: number,
@@ -95,27 +100,27 @@ class Lister implements Listing {
   ): AsyncGenerator<Uint8Array<ArrayBuffer>> {
     try {
       for (;;) {
-        const piece = (await this.ask(worker, { kind: 'next', id })) as Piece | null
+        const piece = (await this.send(worker, { kind: 'next', id })) as Piece | null
         for (const [name, value] of piece?.trailer ?? []) trailer?.set(name, value)
         if (piece === null || piece.bytes === null) return
         yield piece.bytes
       }
     } finally {
-      worker.postMessage({ kind: 'gone', id } satisfies Order)
+      worker.postMessage({ kind: 'gone', id } satisfies ListingCommand)
       end()
     }
   }
 
-  private begin(): Running {
+  private spawn(): Running {
     const workerData: ListingData = { store: this.store }
     const options = { workerData, name: 'listing', resourceLimits: HEAP }
     const worker = new Worker(new URL('./thread.ts', import.meta.url), options)
-    worker.on('message', (news: News) => this.asked.get(news.id)?.(news))
+    worker.on('message', (event: ListingEvent) => this.pending.get(event.id)?.(event))
     const ended = new Promise<void>((resolve) => {
       worker.on('error', this.onEnd)
       worker.on('exit', () => {
         this.running = null
-        for (const take of [...this.asked.values()]) take(null)
+        for (const take of [...this.pending.values()]) take(null)
         resolve()
       })
     })
@@ -124,14 +129,14 @@ class Lister implements Listing {
 
   async finish(): Promise<void> {
     this.stopped = true
-    this.running?.worker.postMessage({ kind: 'finish' } satisfies Order)
-    for (const until = monotonicMs() + FINISH_MS; this.asked.size > 0 && monotonicMs() < until; )
+    this.running?.worker.postMessage({ kind: 'finish' } satisfies ListingCommand)
+    for (const until = monotonicMs() + FINISH_MS; this.pending.size > 0 && monotonicMs() < until; )
       await sleep(FINISH_MS / 100)
   }
 
   async stop(): Promise<void> {
     this.stopped = true
-    this.running?.worker.postMessage({ kind: 'stop' } satisfies Order)
+    this.running?.worker.postMessage({ kind: 'stop' } satisfies ListingCommand)
     await this.running?.ended
   }
 }

@@ -1,6 +1,6 @@
-// The thread that lists swarms and watches them: it reads the shared table beside the writer and answers
-// whole calls, from bytes to bytes, so that announces never wait for a list. A stream's next piece is made
-// when the last one was taken. Refuses: to write to the table.
+// The worker thread that serves ListSwarms and WatchSwarms, so that announces never wait for a listing. It
+// reads the shared swarm table concurrently with the writer and handles whole calls, including serialization.
+// A stream's next chunk is produced only after the previous one was consumed.
 
 import { randomBytes } from 'node:crypto'
 import { parentPort, workerData } from 'node:worker_threads'
@@ -9,12 +9,12 @@ import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { Service } from '../http/service.ts'
 import { Store } from '../swarm/store.ts'
 import { listSwarms } from './list.ts'
-import type { ListingData, News, Order } from './messages.ts'
+import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
 import { Pages } from './pages.ts'
 import { Watchers } from './watchers.ts'
 
 type Stream = AsyncIterator<Uint8Array<ArrayBuffer>>
-/** A call between its first byte and its last. */
+/** State of a call in progress. */
 type Call = { readonly gone: AbortController; stream: Stream | null; trailer: Headers | null }
 
 const CLIENT = createContextKey('')
@@ -29,12 +29,16 @@ const service = new Service((router) => {
   )
 })
 
-async function answer({ id, client, ...request }: Extract<Order, { kind: 'call' }>): Promise<void> {
+async function handleCall({
+  id,
+  client,
+  ...request
+}: Extract<ListingCommand, { kind: 'call' }>): Promise<void> {
   const call: Call = { gone: new AbortController(), stream: null, trailer: null }
   calls.set(id, call)
   const context = createContextValues().set(CLIENT, client)
-  const asked = { ...request, asker: null, signal: call.gone.signal }
-  const { status, header, body, trailer } = await service.answer(asked, context)
+  const callRequest = { ...request, asker: null, signal: call.gone.signal }
+  const { status, header, body, trailer } = await service.answer(callRequest, context)
   const whole = body instanceof Uint8Array ? body : null
   if (whole !== null) calls.delete(id)
   else if (!calls.has(id)) return
@@ -42,7 +46,7 @@ async function answer({ id, client, ...request }: Extract<Order, { kind: 'call' 
     call.stream = (body as AsyncIterable<Uint8Array<ArrayBuffer>>)[Symbol.asyncIterator]()
     call.trailer = trailer
   }
-  tell({ kind: 'answer', id, status, header: [...header], body: whole, trailer: fieldsOf(trailer) })
+  post({ kind: 'answer', id, status, header: [...header], body: whole, trailer: fieldsOf(trailer) })
 }
 
 async function next(id: number): Promise<void> {
@@ -51,10 +55,10 @@ async function next(id: number): Promise<void> {
   const { value, done } = await call.stream.next()
   if (done === true) calls.delete(id)
   const trailer = done === true ? fieldsOf(call.trailer) : null
-  tell({ kind: 'piece', id, bytes: done === true ? null : value, trailer })
+  post({ kind: 'piece', id, bytes: done === true ? null : value, trailer })
 }
 
-function leave(id: number): void {
+function cancel(id: number): void {
   const call = calls.get(id)
   calls.delete(id)
   call?.gone.abort()
@@ -63,17 +67,17 @@ function leave(id: number): void {
 
 const fieldsOf = (headers: Headers | null) => (headers === null ? null : [...headers])
 
-function tell(news: News): void {
-  parentPort!.postMessage(news)
+function post(event: ListingEvent): void {
+  parentPort!.postMessage(event)
 }
 
-parentPort!.on('message', (order: Order) => {
-  if (order.kind === 'call') void answer(order)
-  else if (order.kind === 'next') void next(order.id)
-  else if (order.kind === 'gone') leave(order.id)
-  else if (order.kind === 'finish') watchers.finish()
+parentPort!.on('message', (command: ListingCommand) => {
+  if (command.kind === 'call') void handleCall(command)
+  else if (command.kind === 'next') void next(command.id)
+  else if (command.kind === 'gone') cancel(command.id)
+  else if (command.kind === 'finish') watchers.finish()
   else {
-    for (const id of calls.keys()) leave(id)
+    for (const id of calls.keys()) cancel(id)
     parentPort!.close()
   }
 })

@@ -1,27 +1,27 @@
-// What a watcher knows by the messages it got is what is there, whenever it asks, however rarely.
+// Tests that a client that applies watch messages converges to the table's state, however rarely it reads.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { Changes } from './changes.ts'
 import { Filter } from './filter.ts'
-import { type Said, WatchAll, WatchSome } from './watch.ts'
-import { hashOf, hexOf, step, told, World, walk } from './world.case.ts'
+import { WatchAll, WatchSome, type WatchUpdate } from './watch.ts'
+import { hashOf, hexOf, rowText, step, World, walk } from './world.case.ts'
 
 const RUNS = { numRuns: 60 }
 const ALL = { from: 0, most: 0 }
 
-/** What a client that keeps to the messages knows: rows by info_hash. */
+/** Reference client that accumulates messages into rows by info hash. */
 class Client {
   readonly rows = new Map<string, string>()
   messages = 0
 
-  hear(said: Said<string> | null): void {
-    if (said === null) return
+  hear(update: WatchUpdate<string> | null): void {
+    if (update === null) return
     this.messages++
-    if (said.anew) this.rows.clear()
-    for (const hash of said.gone) assert.ok(this.rows.delete(hexOf(hash)), 'it was told of what is gone')
-    for (const row of said.swarms) this.rows.set(row.slice(0, 40), row)
+    if (update.anew) this.rows.clear()
+    for (const hash of update.gone) assert.ok(this.rows.delete(hexOf(hash)), 'it was told of what is gone')
+    for (const row of update.swarms) this.rows.set(row.slice(0, 40), row)
   }
 }
 
@@ -29,9 +29,9 @@ const rowOf = (world: World, n: number): string => {
   const { seeders, leechers, name } = world.swarms.get(n)!
   return `${hexOf(hashOf(n))} ${seeders.size} ${leechers.size} ${name}`
 }
-const expected = (world: World, lets: (n: number) => boolean): string[] =>
+const expected = (world: World, matches: (n: number) => boolean): string[] =>
   [...world.swarms.keys()]
-    .filter(lets)
+    .filter(matches)
     .map((n) => rowOf(world, n))
     .sort()
 
@@ -42,21 +42,21 @@ const rounds = fc.array(
   },
 )
 
-test('a watcher of all, or of those with a text in their name, knows what is there', () => {
+test('a watcher of all swarms, with or without a filter, converges to the table', () => {
   fc.assert(
     fc.property(rounds, fc.constantFrom('', 'ubu', '01', 'x'), (all, text) => {
       const world = new World()
       const changes = new Changes(world.store)
       changes.next()
-      const watch = new WatchAll(world.store, changes, new Filter(text), told)
+      const watch = new WatchAll(world.store, changes, new Filter(text), rowText)
       const client = new Client()
-      const lets = (n: number) => {
+      const matches = (n: number) => {
         const name = world.swarms.get(n)!.name?.toLowerCase()
         return text === '' || hexOf(hashOf(n)).startsWith(text) || name?.includes(text) === true
       }
       client.hear(watch.say())
       for (const { steps, listens, looks } of [...all, { steps: [], listens: true, looks: true }]) {
-        // The table goes on while it is looked at.
+        // The table keeps changing between scans.
         walk(world, steps.slice(0, 6))
         if (looks) changes.next()
         walk(world, steps.slice(6))
@@ -66,7 +66,7 @@ test('a watcher of all, or of those with a text in their name, knows what is the
         changes.next()
         client.hear(watch.say())
       }
-      assert.deepEqual([...client.rows.values()].sort(), expected(world, lets))
+      assert.deepEqual([...client.rows.values()].sort(), expected(world, matches))
       const { messages } = client
       changes.next()
       client.hear(watch.say())
@@ -76,13 +76,13 @@ test('a watcher of all, or of those with a text in their name, knows what is the
   )
 })
 
-test('who was told of a seeder that came and went between two looks hears that it went', () => {
+test('a watcher that saw a seeder between two scans is told when it leaves', () => {
   const world = new World()
   const changes = new Changes(world.store)
   const client = new Client()
   world.publish(1, 'Ubuntu')
   changes.next()
-  const watch = new WatchAll(world.store, changes, new Filter(''), told)
+  const watch = new WatchAll(world.store, changes, new Filter(''), rowText)
   world.peer(1, 1, 'seeder')
   client.hear(watch.say())
   assert.deepEqual([...client.rows.values()], [`${hexOf(hashOf(1))} 1 0 Ubuntu`])
@@ -92,18 +92,18 @@ test('who was told of a seeder that came and went between two looks hears that i
   assert.deepEqual([...client.rows.values()], [`${hexOf(hashOf(1))} 0 0 Ubuntu`])
 })
 
-test('a watcher of some knows those, and their peers', () => {
+test('a watcher of specific swarms converges to those swarms and their peers', () => {
   fc.assert(
     fc.property(rounds, (all) => {
       const world = new World()
       const wanted = [1, 2, 3, 29]
-      const watch = new WatchSome(world.store, wanted.map(hashOf), ALL, told)
+      const watch = new WatchSome(world.store, wanted.map(hashOf), ALL, rowText)
       const client = new Client()
       const peers = new Map<string, string[]>()
       const hear = () => {
-        const said = watch.say()
-        client.hear(said)
-        for (const { infoHash, peers: now } of said?.peers ?? [])
+        const update = watch.say()
+        client.hear(update)
+        for (const { infoHash, peers: now } of update?.peers ?? [])
           peers.set(
             hexOf(infoHash),
             now.map(({ bytes, seeder }) => `${((bytes[4]! | (bytes[5]! << 8)) >>> 0) - 1} ${seeder}`).sort(),
@@ -132,11 +132,11 @@ test('a watcher of some knows those, and their peers', () => {
   )
 })
 
-test('browsers are among the peers, by their IDs', () => {
+test('WebTorrent peers are listed by peer ID', () => {
   const world = new World()
   world.peer(1, 1, 'leecher')
   world.browser(1, Buffer.from('-WW0210-000000000042'))
-  const [swarm] = new WatchSome(world.store, [hashOf(1)], ALL, told).say()!.peers
+  const [swarm] = new WatchSome(world.store, [hashOf(1)], ALL, rowText).say()!.peers
   const found = swarm!.peers.map(({ kind, bytes, seeder }) => [
     kind,
     Buffer.from(bytes).toString('latin1'),
@@ -146,11 +146,11 @@ test('browsers are among the peers, by their IDs', () => {
   assert.equal(found[0]![0], 'v4')
 })
 
-test('peers come by the page, and it is said how many there are beside it', () => {
+test('peers are paginated, with a count of those not on the page', () => {
   const world = new World()
   for (let port = 1; port <= 5; port++) world.peer(1, port, 'leecher')
   const page = (from: number, most: number) => {
-    const [swarm] = new WatchSome(world.store, [hashOf(1)], { from, most }, told).say()!.peers
+    const [swarm] = new WatchSome(world.store, [hashOf(1)], { from, most }, rowText).say()!.peers
     return { ports: swarm!.peers.map(({ bytes }) => Buffer.from(bytes).toString('hex')), more: swarm!.more }
   }
   const pages = [page(0, 2), page(2, 2), page(4, 2), page(6, 2)]
@@ -166,11 +166,11 @@ test('peers come by the page, and it is said how many there are beside it', () =
   assert.equal(new Set(pages.flatMap(({ ports }) => ports)).size, 5)
 })
 
-test('a swarm that was away just when it was to be told of is told of later', () => {
+test('a swarm that is briefly absent when a message is built is sent later', () => {
   const world = new World()
   const changes = new Changes(world.store)
   changes.next()
-  const watch = new WatchAll(world.store, changes, new Filter(''), told)
+  const watch = new WatchAll(world.store, changes, new Filter(''), rowText)
   assert.equal(watch.say()!.anew, true)
   world.peer(1, 1, 'seeder')
   changes.next()
@@ -181,7 +181,7 @@ test('a swarm that was away just when it was to be told of is told of later', ()
   assert.deepEqual(watch.say()?.swarms, [rowOf(world, 1)])
 })
 
-test('thousands come in several messages, and who missed too many that went begins anew', () => {
+test('large updates are split into messages, and a watcher that missed too many removals is reset', () => {
   const world = new World()
   const many = (kind: 'seeder' | 'gone', count: number): void => {
     for (let n = 0; n < count; n++) world.peer(n, 1, kind)
@@ -189,7 +189,7 @@ test('thousands come in several messages, and who missed too many that went begi
   many('seeder', 2500)
   const changes = new Changes(world.store, 1000)
   changes.next()
-  const watch = new WatchAll(world.store, changes, new Filter(''), told)
+  const watch = new WatchAll(world.store, changes, new Filter(''), rowText)
   const client = new Client()
   const first = [watch.say()!, watch.say()!, watch.say()!]
   assert.deepEqual(
@@ -200,7 +200,7 @@ test('thousands come in several messages, and who missed too many that went begi
       [false, false, 500],
     ],
   )
-  for (const said of first) client.hear(said)
+  for (const update of first) client.hear(update)
   many('gone', 1200)
   changes.next()
   many('seeder', 1200)

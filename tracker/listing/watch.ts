@@ -1,6 +1,7 @@
-// Two sorts of watchers: of all swarms that a filter lets through, and of a few that were named, with their
-// peers. Each says first how things are, then what differs, always as it is now: however long nobody listens,
-// nothing piles up. Refuses: to know time; who serves it says when the next message may go.
+// Builds WatchSwarms messages. `WatchAll` watches all swarms that match a filter, and `WatchSome` watches
+// specific swarms and their peers. Each sends the current state first and then differences. Messages are
+// built on demand from the current table, so nothing queues up for a slow client. Timing is handled in
+// watchers.ts.
 
 import { RECORD } from '../swarm/layout.ts'
 import { PeersRow, type SwarmPeer } from '../swarm/peers-row.ts'
@@ -10,47 +11,47 @@ import type { Store } from '../swarm/store.ts'
 import type { Changes, Gone } from './changes.ts'
 import type { Filter } from './filter.ts'
 
-/** Swarms in one message; the next one may go at once. */
-const SWARMS_MOST = 1000
+/** Maximum number of swarms per message. The next message may follow immediately. */
+const MAX_SWARMS_PER_MESSAGE = 1000
 
 type Hash = Uint8Array<ArrayBuffer>
-export type Said<T> = {
-  /** All that was said before is void. */
+export type WatchUpdate<T> = {
+  /** True if the client must discard all earlier state. */
   readonly anew: boolean
-  /** The next message belongs to this one, and is there already. */
+  /** True if a continuation of this message is ready. */
   readonly more: boolean
   readonly swarms: readonly T[]
   readonly gone: readonly Hash[]
-  readonly peers: readonly SaidPeers[]
+  readonly peers: readonly PeersUpdate[]
 }
-export type SaidPeers = {
+export type PeersUpdate = {
   readonly infoHash: Hash
   readonly peers: readonly SwarmPeer[]
   readonly more: number
 }
 
-/** `say`: what is to be said now, null: nothing. */
-export type Watch<T> = { say(): Said<T> | null }
-/** What of a row goes into a message; the next one overwrites the row. */
+/** `say` returns the next message, or null if nothing changed. */
+export type Watch<T> = { say(): WatchUpdate<T> | null }
+/** Converts a row for a message. The row is reused afterwards. */
 type Show<T> = (row: SwarmRow) => T
 
-/** Holds a number, and a bit a torrent. */
+/** Watches all matching swarms. Its state is a few counters and one bit per torrent. */
 export class WatchAll<T> implements Watch<T> {
   private readonly changes: Changes
   private readonly filter: Filter
   private readonly show: Show<T>
   private readonly row: SwarmRow
-  /** Torrents that it was told of, by number: a bit each. */
-  private told = new Uint8Array(0)
-  /** What was different up to this look was told. */
+  /** Bitmap of the torrents that were sent to the client, by number. */
+  private sent = new Uint8Array(0)
+  /** Changes up to this scan have been sent. */
   private since = 0
-  /** So many had gone when it was last told who has. */
+  /** The removal count when removals were last sent. */
   private gone = 0
-  /** While it is being told: up to which look, and the next torrent. */
+  /** Progress of an update that spans several messages: the scan it covers, and the next torrent number. */
   private until = 0
   private next = 0
 
-  /** `changes` must have had a look. */
+  /** `changes` must have scanned the table at least once. */
   constructor(store: Store, changes: Changes, filter: Filter, show: Show<T>) {
     this.changes = changes
     this.filter = filter
@@ -58,66 +59,67 @@ export class WatchAll<T> implements Watch<T> {
     this.row = new SwarmRow(store)
   }
 
-  say(): Said<T> | null {
+  say(): WatchUpdate<T> | null {
     const { changes } = this
-    const went = changes.goneSince(this.gone)
-    const anew = this.until === 0 || went === null
-    const goesOn = this.next > 0
+    const removed = changes.goneSince(this.gone)
+    const anew = this.until === 0 || removed === null
+    const continuing = this.next > 0
     if (anew) {
-      this.told = new Uint8Array(0)
+      this.sent = new Uint8Array(0)
       this.since = 0
       this.next = 0
     }
-    const gone = anew ? [] : this.leave(went)
+    const gone = anew ? [] : this.takeRemovals(removed)
     this.gone = changes.goneCount
     if (this.next === 0) this.until = changes.look
-    this.room()
+    this.growBitmap()
     const swarms = this.differing(gone)
     const more = this.next < changes.top
     if (!more) {
       this.since = this.until
       this.next = 0
     }
-    if (!anew && !goesOn && !more && swarms.length + gone.length === 0) return null
+    if (!anew && !continuing && !more && swarms.length + gone.length === 0) return null
     return { anew, more, swarms, gone, peers: [] }
   }
 
-  private room(): void {
+  private growBitmap(): void {
     const bytes = (this.changes.top + 7) >>> 3
-    if (bytes <= this.told.length) return
-    const told = new Uint8Array(bytes * 2)
-    told.set(this.told)
-    this.told = told
+    if (bytes <= this.sent.length) return
+    const sent = new Uint8Array(bytes * 2)
+    sent.set(this.sent)
+    this.sent = sent
   }
 
-  private leave(went: readonly Gone[]): Hash[] {
+  private takeRemovals(removed: readonly Gone[]): Hash[] {
     const gone: Hash[] = []
-    for (const { number, hash } of went) if (this.forget(number)) gone.push(hash)
+    for (const { number, hash } of removed) if (this.forget(number)) gone.push(hash)
     return gone
   }
 
-  /** False: it was not told of the torrent. */
+  /** Clears a torrent's bit. Returns false if it had not been sent to the client. */
   private forget(number: number): boolean {
     const bit = 1 << (number & 7)
-    if ((this.told[number >>> 3]! & bit) === 0) return false
-    this.told[number >>> 3]! &= ~bit
+    if ((this.sent[number >>> 3]! & bit) === 0) return false
+    this.sent[number >>> 3]! &= ~bit
     return true
   }
 
   /**
-   * As many as fit into a message, from `next` on. Those that a new name takes out of the filter are gone.
+   * Returns the changed swarms from `next` on, as many as fit in a message. Swarms that no longer match the
+   * filter are added to `gone`.
    */
   private differing(gone: Hash[]): T[] {
     const { changes, row, since } = this
     const { at, top } = changes
     const swarms: T[] = []
     let number = this.next
-    for (; number < top && swarms.length < SWARMS_MOST; number++) {
+    for (; number < top && swarms.length < MAX_SWARMS_PER_MESSAGE; number++) {
       if (at[number]! <= since) continue
-      // The table may be further than the last look: the next one tells.
+      // If the table changed since the last scan, defer the torrent to the next one.
       if (!row.read(number * RECORD) || !changes.isOf(row, number)) changes.again(number)
       else if (this.filter.has(row)) {
-        this.told[number >>> 3]! |= 1 << (number & 7)
+        this.sent[number >>> 3]! |= 1 << (number & 7)
         swarms.push(this.show(row))
         if (!changes.isLooked(row, number)) changes.again(number)
       } else if (this.forget(number)) gone.push(hashOf(row))
@@ -127,57 +129,57 @@ export class WatchAll<T> implements Watch<T> {
   }
 }
 
-/** `most` 0: all. */
+/** A range of peers. A `most` of 0 means no limit. */
 export type PeersPage = { readonly from: number; readonly most: number }
 type Known = { readonly sequence: number; readonly shown: string }
-const NOBODY: Known = { sequence: -1, shown: '' }
+const ABSENT: Known = { sequence: -1, shown: '' }
 
-/** Looks the swarms up: whoever watches a few does not pay for all. */
+/** Watches specific swarms by direct lookup, without scanning the table. */
 export class WatchSome<T> implements Watch<T> {
   private readonly row: PeersRow
   private readonly hashes: readonly Hash[]
   private readonly peers: PeersPage | null
   private readonly show: Show<T>
   private readonly known: Known[]
-  private begun = false
+  private started = false
 
-  /** `peers`: those of each that are told; null: none. */
+  /** `peers` is the range of each swarm's peers to send, or null for none. */
   constructor(store: Store, hashes: readonly Hash[], peers: PeersPage | null, show: Show<T>) {
     this.row = new PeersRow(store)
     this.hashes = hashes
     this.peers = peers
     this.show = show
-    this.known = hashes.map(() => NOBODY)
+    this.known = hashes.map(() => ABSENT)
   }
 
-  say(): Said<T> | null {
+  say(): WatchUpdate<T> | null {
     const { row } = this
-    const said = { swarms: [] as T[], gone: [] as Hash[], peers: [] as SaidPeers[] }
+    const update = { swarms: [] as T[], gone: [] as Hash[], peers: [] as PeersUpdate[] }
     this.hashes.forEach((infoHash, i) => {
       const words = new Int32Array(infoHash.slice().buffer)
       const k = row.find(words, 0)
-      const there = k >= 0 && row.read(k) && row.hash.every((word, at) => word === words[at])
+      const exists = k >= 0 && row.read(k) && row.hash.every((word, at) => word === words[at])
       if (row.busy) return
       const before = this.known[i]!
-      if (!there) {
-        if (before !== NOBODY) said.gone.push(infoHash)
-        this.known[i] = NOBODY
+      if (!exists) {
+        if (before !== ABSENT) update.gone.push(infoHash)
+        this.known[i] = ABSENT
         return
       }
       if (row.sequence === before.sequence) return
       const shown = shownOf(row)
-      if (shown !== before.shown) said.swarms.push(this.show(row))
-      if (this.peers !== null) said.peers.push({ infoHash, ...pageOf(row, this.peers) })
+      if (shown !== before.shown) update.swarms.push(this.show(row))
+      if (this.peers !== null) update.peers.push({ infoHash, ...pageOf(row, this.peers) })
       this.known[i] = { sequence: row.sequence, shown }
     })
-    const anew = !this.begun
-    this.begun = true
-    if (!anew && said.swarms.length + said.gone.length + said.peers.length === 0) return null
-    return { anew, more: false, ...said }
+    const anew = !this.started
+    this.started = true
+    if (!anew && update.swarms.length + update.gone.length + update.peers.length === 0) return null
+    return { anew, more: false, ...update }
   }
 }
 
-function pageOf(row: PeersRow, { from, most }: PeersPage): Omit<SaidPeers, 'infoHash'> {
+function pageOf(row: PeersRow, { from, most }: PeersPage): Omit<PeersUpdate, 'infoHash'> {
   const all = row.peers()
   const peers = all.slice(from, most === 0 ? undefined : from + most)
   return { peers, more: row.more + all.length - peers.length }

@@ -1,6 +1,5 @@
-// WatchSwarms: who watches, how often each is told, and what the table costs meanwhile. All look at the table
-// together. Refuses: more watchers than its limits, and to look at the table for more than a small share of
-// the time, however large it is.
+// Handler for WatchSwarms. It limits the number of streams, paces their messages, and shares one table scan
+// between all watchers. Scanning is limited to a small fraction of the time, regardless of the table's size.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
@@ -18,46 +17,49 @@ import { monotonicMs } from '../threads/state.ts'
 import { Changes } from './changes.ts'
 import { Filter } from './filter.ts'
 import { listed } from './list.ts'
-import { type Said, type Watch, WatchAll, WatchSome } from './watch.ts'
+import { type Watch, WatchAll, WatchSome, type WatchUpdate } from './watch.ts'
 
-/** Streams at once, and of one address (of IPv6 a /64). */
-const STREAMS_MOST = 64
-const STREAMS_OF_ADDRESS = 16
-/** A stream ends after so long, and its client begins another one, milliseconds. */
+/** Maximum number of streams in total and per address (per /64 for IPv6). */
+const MAX_STREAMS = 64
+const MAX_STREAMS_PER_ADDRESS = 16
+/** Lifetime of a stream. The client then opens a new one. */
 const STREAM_MS = 3_600_000
-/** Between messages: where nothing is said, and at least. */
+/** Default and minimum interval between messages. */
 const PERIOD_MS = 1000
-const PERIOD_LEAST_MS = 100
-/** Whoever hears nothing for so long gets an empty message: it shows whether anybody is there. */
-const ALIVE_MS = 15_000
-/** Looks at the table take one part in so many of the time, at most. */
-const LOOK_PART = 20
+const MIN_PERIOD_MS = 100
+/** An empty keepalive message is sent after this long without one, to detect dead connections. */
+const KEEPALIVE_MS = 15_000
+/** The pause after a scan is at least this many times the scan's duration. */
+const SCAN_PAUSE_FACTOR = 20
 
 type Listed = MessageInitShape<typeof ListedSwarmSchema>
 type Message = MessageInitShape<typeof WatchSwarmsResponseSchema>
 
 export class Watchers {
   private readonly store: Store
-  /** Streams by client. */
+  /** Number of open streams by client. */
   private readonly clients = new Map<string, number>()
   private count = 0
-  /** Null: nobody watches all. */
+  /** Null while no stream watches all swarms. */
   private changes: Changes | null = null
   private watchAll = 0
-  private lookAtMs = 0
+  private nextScanMs = 0
   private readonly ending = new AbortController()
 
   constructor(store: Store) {
     this.store = store
   }
 
-  /** Ends when `signal` aborts, or after its time. Throws ConnectError where there is no room. */
+  /**
+   * Streams updates until `signal` aborts or the stream's lifetime ends. Throws `ConnectError` if a stream
+   * limit is reached.
+   */
   async *watch(request: WatchSwarmsRequest, client: string, signal: AbortSignal): AsyncGenerator<Message> {
     const { clients } = this
     const own = clients.get(client) ?? 0
-    if (this.count >= STREAMS_MOST || own >= STREAMS_OF_ADDRESS)
+    if (this.count >= MAX_STREAMS || own >= MAX_STREAMS_PER_ADDRESS)
       throw new ConnectError(
-        `there may be ${STREAMS_MOST} streams at once, ${STREAMS_OF_ADDRESS} of them from one address`,
+        `there may be ${MAX_STREAMS} streams at once, ${MAX_STREAMS_PER_ADDRESS} of them from one address`,
         Code.ResourceExhausted,
       )
     const all = request.infoHashes.length === 0
@@ -66,8 +68,8 @@ export class Watchers {
     clients.set(client, own + 1)
     try {
       const either = AbortSignal.any([signal, this.ending.signal])
-      yield* this.tell(this.begin(request), request.periodMs || PERIOD_MS, either)
-      // By its deadline it ends with that error, whoever of the two sides notices first.
+      yield* this.stream(this.begin(request), request.periodMs || PERIOD_MS, either)
+      // If the deadline passed, end with that error, regardless of which side noticed first.
       signal.throwIfAborted()
     } finally {
       this.count--
@@ -79,7 +81,7 @@ export class Watchers {
     }
   }
 
-  /** Every stream ends in good order, and so does each that begins. */
+  /** Ends all current and future streams gracefully. */
   finish(): void {
     this.ending.abort()
   }
@@ -93,46 +95,47 @@ export class Watchers {
       return new WatchSome(store, infoHashes as Uint8Array<ArrayBuffer>[], peers, show)
     if (this.changes === null) {
       this.changes = new Changes(store)
-      this.lookAtMs = 0
-      this.look()
+      this.nextScanMs = 0
+      this.scan()
     }
     return new WatchAll(store, this.changes, new Filter(filter), show)
   }
 
-  /** Not sooner than the last one was long. */
-  private look(): void {
+  /** Scans the table, unless the pause after the previous scan is still running. */
+  private scan(): void {
     const before = monotonicMs()
-    if (this.changes === null || before < this.lookAtMs) return
+    if (this.changes === null || before < this.nextScanMs) return
     this.changes.next()
     const after = monotonicMs()
-    this.lookAtMs = after + Math.max(PERIOD_LEAST_MS / 2, (after - before) * LOOK_PART)
+    this.nextScanMs = after + Math.max(MIN_PERIOD_MS / 2, (after - before) * SCAN_PAUSE_FACTOR)
   }
 
-  private async *tell(watch: Watch<Listed>, period: number, signal: AbortSignal): AsyncGenerator<Message> {
-    const periodMs = Math.max(PERIOD_LEAST_MS, period)
+  private async *stream(watch: Watch<Listed>, period: number, signal: AbortSignal): AsyncGenerator<Message> {
+    const periodMs = Math.max(MIN_PERIOD_MS, period)
     const endMs = monotonicMs() + STREAM_MS
-    let saidMs = monotonicMs()
-    for (let dueMs = saidMs; dueMs < endMs; ) {
-      this.look()
-      const said = watch.say()
+    let lastSentMs = monotonicMs()
+    for (let dueMs = lastSentMs; dueMs < endMs; ) {
+      this.scan()
+      const update = watch.say()
       const now = monotonicMs()
-      if (said !== null || now - saidMs >= ALIVE_MS) {
-        saidMs = now
-        // Returns when it is taken: who reads slowly is told late, and then how things are.
-        yield said === null ? {} : messageOf(said)
+      if (update !== null || now - lastSentMs >= KEEPALIVE_MS) {
+        lastSentMs = now
+        // `yield` returns once the message is consumed, so a slow client gets fewer messages with the latest
+        // state.
+        yield update === null ? {} : messageOf(update)
       }
-      if (said?.more === true) continue
+      if (update?.more === true) continue
       dueMs = Math.max(monotonicMs(), dueMs + periodMs)
-      if (!(await passes(dueMs - monotonicMs(), signal))) return
+      if (!(await sleepUnlessAborted(dueMs - monotonicMs(), signal))) return
     }
   }
 }
 
-/** False: aborted. */
-const passes = (ms: number, signal: AbortSignal): Promise<boolean> =>
+/** Sleeps for `ms`. Resolves with false if it was aborted. */
+const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<boolean> =>
   sleep(Math.max(0, ms), true, { signal }).catch(() => false)
 
-const messageOf = ({ anew, more, swarms, gone, peers }: Said<Listed>): Message => ({
+const messageOf = ({ anew, more, swarms, gone, peers }: WatchUpdate<Listed>): Message => ({
   ...{ anew, more, swarms: [...swarms], gone: [...gone] },
   peers: peers.map(({ infoHash, peers: all, more: moreCount }) => ({
     ...{ infoHash, peers: all.map(peerOf), moreCount },

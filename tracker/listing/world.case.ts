@@ -1,10 +1,10 @@
-// A table with what must be in it, for the tests of this folder: joins, leaves and publications by the log.
-// Refuses: a table that the log would not make.
+// Test fixture: a swarm table and a reference model of its contents. Joins, leaves and publications are
+// applied as real log entries.
 
 import fc from 'fast-check'
 import { Apply } from '../swarm/apply.ts'
 import { LEAVE, PUT, SEEDER } from '../swarm/change.ts'
-import { BatchWriter, batchEntry, birthEntry } from '../swarm/entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../swarm/entry.ts'
 import { allocate, limitsFor } from '../swarm/layout.ts'
 import { publicationOf, publicationRecord } from '../swarm/publications.ts'
 import type { SwarmRow } from '../swarm/row.ts'
@@ -15,7 +15,7 @@ import { webRecord } from '../swarm/web-announce.ts'
 const LIMITS = limitsFor(1 << 20, false)
 export type Swarm = { seeders: Set<number>; leechers: Set<number>; name: string | null; seconds: number }
 
-/** A table and what must be in it. */
+/** A swarm table and its expected contents. */
 export class World {
   readonly store = new Store(allocate(LIMITS, true))
   readonly swarms = new Map<number, Swarm>()
@@ -26,8 +26,14 @@ export class World {
 
   constructor() {
     const settings = DEFAULT_SETTINGS
-    const birth = { clusterId: '1'.repeat(32), hashSeed: 1, idKey: [1, 2] as const, limits: LIMITS, settings }
-    this.apply.apply(birthEntry({ ...birth, level: 3 }))
+    const bootstrap = {
+      clusterId: '1'.repeat(32),
+      hashSeed: 1,
+      idKey: [1, 2] as const,
+      limits: LIMITS,
+      settings,
+    }
+    this.apply.apply(bootstrapEntry({ ...bootstrap, level: 3 }))
   }
 
   private batch(fill: (writer: BatchWriter) => void): void {
@@ -76,13 +82,15 @@ export class World {
   }
 }
 
-/** Numbers whose digits begin alike, so that a prefix means several. */
+/**
+ * Returns the info hash of test torrent `n`. First bytes repeat, so that a prefix can match several torrents.
+ */
 export const hashOf = (n: number): Uint8Array<ArrayBuffer> =>
   Uint8Array.from({ length: 20 }, (_, i) => (i === 0 ? n % 3 : i === 19 ? n >>> 8 : n))
 export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
-/** What a row says, for comparing. */
-export const told = (row: SwarmRow): string => {
+/** Formats a row for comparison. */
+export const rowText = (row: SwarmRow): string => {
   const name = row.published ? publicationOf(row.publication).name : null
   return `${Buffer.from(row.hash.buffer).toString('hex')} ${row.seeders} ${row.leechers} ${name}`
 }

@@ -1,24 +1,24 @@
-// How many questions for trackers are answered: so many a second for an address, and for all together.
-// Addresses share their places by chance, so one that floods may cost another one its answer, which asks
-// again; memory stays as it is. Refuses: to remember addresses.
+// Rate limit for discovery queries, per address and in total. Addresses are hashed into a fixed number of
+// buckets, so memory is constant. A flooding address can starve another in the same bucket, which then
+// retries.
 
-const PLACES = 256
+const BUCKETS = 256
 const PERIOD_MS = 1000
 
 export class Allowance {
-  private readonly used = new Uint8Array(PLACES)
+  private readonly used = new Uint8Array(BUCKETS)
   private all = 0
   private sinceMs = Number.NEGATIVE_INFINITY
   private readonly perAddress: number
-  private readonly inAll: number
+  private readonly totalLimit: number
 
-  /** Questions a second; `perAddress` at most 255. */
-  constructor(perAddress = 4, inAll = 64) {
+  /** Limits in queries per second. `perAddress` must be at most 255. */
+  constructor(perAddress = 4, totalLimit = 64) {
     this.perAddress = perAddress
-    this.inAll = inAll
+    this.totalLimit = totalLimit
   }
 
-  /** May another question of this address (raw words) be answered now? */
+  /** Counts a query from this address, given as four 32-bit words. Returns false if it exceeds a limit. */
   take(a0: number, a1: number, a2: number, a3: number, nowMs: number): boolean {
     if (nowMs - this.sinceMs >= PERIOD_MS) {
       this.used.fill(0)
@@ -26,9 +26,9 @@ export class Allowance {
       this.sinceMs = nowMs
     }
     const mixed = Math.imul(a0 ^ Math.imul(a1, 0x85ebca6b) ^ Math.imul(a2, 0xc2b2ae35) ^ a3, 0x9e3779b1)
-    const place = mixed >>> 24
-    if (this.all >= this.inAll || this.used[place]! >= this.perAddress) return false
-    this.used[place]!++
+    const bucket = mixed >>> 24
+    if (this.all >= this.totalLimit || this.used[bucket]! >= this.perAddress) return false
+    this.used[bucket]!++
     this.all++
     return true
   }

@@ -1,5 +1,5 @@
-// `skep discover` and `skep multicast --listen` run on any system: what they load has no door to Linux's own
-// calls, but for imports that may fail.
+// Tests that `skep discover` and `skep multicast --listen` are portable: they must not statically import the
+// Linux-only native bindings.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -8,7 +8,10 @@ import { test } from 'node:test'
 
 const ROOT = resolve(import.meta.dirname, '../..')
 
-/** Files of ours that a file loads before its first line runs, each with who loads it. */
+/**
+ * Returns the project files that `path` statically imports, directly or indirectly, each mapped to its
+ * importer.
+ */
 function loaded(path: string, by: string, seen: Map<string, string>): Map<string, string> {
   if (seen.has(path)) return seen
   seen.set(path, by)
@@ -24,7 +27,7 @@ function loaded(path: string, by: string, seen: Map<string, string>): Map<string
 }
 
 for (const command of ['tracker/discover.ts', 'tracker/multicast.ts'])
-  test(`${command} loads on any system`, () => {
+  test(`${command} does not statically import the native libc bindings`, () => {
     const files = loaded(command, '', new Map())
     assert.ok(files.has('tracker/multicast/looking.ts'))
     assert.equal(files.get('tracker/native/libc.ts'), undefined)

@@ -1,5 +1,5 @@
-// Asks the local network for trackers, as any program may (wire/discovery.ts): by node:dgram, on any system.
-// Refuses: answers to questions of others; to believe more than that somebody on this network said so.
+// Client side of multicast tracker discovery (wire/discovery.ts). It uses node:dgram, so it works on any
+// platform. Responses are matched by transaction ID but are not authenticated.
 
 import { randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
@@ -9,53 +9,55 @@ import type { Endpoint } from '@skep/cli/values.ts'
 import { type Discovered, decodeDiscovered, encodeQuestion } from '@skep/wire/discovery.ts'
 import { groupsOn, type Link } from './links.ts'
 
-/** A question that got lost is asked again after so long, milliseconds. */
-const AGAIN_MS = 500
-/** Other clusters may answer for so long after the first, milliseconds. */
+/** Retransmission interval for queries. */
+const RETRANSMIT_MS = 500
+/** How long to wait for other clusters after the first response. */
 const OTHERS_MS = 300
-/** Answers that are kept: whoever is on the network can send any. */
-const FOUND_MOST = 64
+/** Maximum number of results, since any host on the network can send responses. */
+const MAX_RESULTS = 64
 
-/** `from`: addresses that said so. */
+/** A discovered cluster. `from` lists the addresses that responded. */
 export type Found = Discovered & { readonly from: readonly string[] }
 
 type Groups = { readonly group: Endpoint | null; readonly group6: Endpoint | null }
 
 /**
- * Clusters by their IDs; within `timeoutMs`, or until `enough`, some or none. Rejects when nothing can be
- * sent on any link.
+ * Queries all links and returns one result per cluster, possibly none. Stops shortly after the first
+ * response, at `timeoutMs`, or when `enough` aborts. Rejects if no link can send.
  */
-export async function askLinks(
+export async function queryLinks(
   links: readonly Link[],
   groups: Groups,
   timeoutMs: number,
   enough = new AbortController().signal,
 ): Promise<Found[]> {
-  const question = encodeQuestion(randomInt(2 ** 32))
+  const query = encodeQuestion(randomInt(2 ** 32))
   const found = new Map<string, Found>()
   const first = new AbortController()
   const stop = AbortSignal.any([first.signal, enough])
   const heard = (bytes: Uint8Array, from: string): void => {
-    const answer = decodeDiscovered(bytes)
-    if (answer === null || answer.transaction !== new DataView(question.buffer).getUint32(8)) return
-    const known = found.get(answer.found.cluster)
-    if (known === undefined && found.size >= FOUND_MOST) return
+    const response = decodeDiscovered(bytes)
+    if (response === null || response.transaction !== new DataView(query.buffer).getUint32(8)) return
+    const known = found.get(response.found.cluster)
+    if (known === undefined && found.size >= MAX_RESULTS) return
     found.set(
-      answer.found.cluster,
-      known === undefined ? { ...answer.found, from: [from] } : joined(known, answer.found, from),
+      response.found.cluster,
+      known === undefined ? { ...response.found, from: [from] } : merge(known, response.found, from),
     )
     first.abort()
   }
-  const places = links.flatMap((link) => groupsOn(link, groups).map((group) => ({ link, group })))
-  const opened = await Promise.allSettled(places.map(({ link, group }) => openAsking(link, group, heard)))
+  const targets = links.flatMap((link) => groupsOn(link, groups).map((group) => ({ link, group })))
+  const opened = await Promise.allSettled(
+    targets.map(({ link, group }) => openQuerySocket(link, group, heard)),
+  )
   const sockets = opened.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
   try {
     const refused = opened.find((one) => one.status === 'rejected')
     if (sockets.length === 0) throw refused?.reason ?? new Error('no interface has an address')
     const until = performance.now() + timeoutMs
     for (let left = timeoutMs; left > 0 && !stop.aborted; left = until - performance.now()) {
-      for (const { socket, group } of sockets) socket.send(question, group.port, group.host, () => {})
-      await wait(Math.min(AGAIN_MS, left), undefined, { signal: stop }).catch(() => {})
+      for (const { socket, group } of sockets) socket.send(query, group.port, group.host, () => {})
+      await wait(Math.min(RETRANSMIT_MS, left), undefined, { signal: stop }).catch(() => {})
     }
     if (found.size > 0) await wait(OTHERS_MS)
   } finally {
@@ -64,8 +66,8 @@ export async function askLinks(
   return [...found.values()]
 }
 
-/** A socket that asks a group on one link; `heard` gets what comes back. */
-export async function openAsking(
+/** Opens a socket for querying a group on one link. `heard` receives the responses. */
+export async function openQuerySocket(
   { name, addresses }: Link,
   group: Endpoint,
   heard: (bytes: Uint8Array, from: string) => void,
@@ -80,7 +82,7 @@ export async function openAsking(
       v6 ? `::%${name}` : addresses.find(({ address }) => !address.includes(':'))!.address,
     )
     socket.setMulticastTTL(1)
-    // What comes later is of single datagrams, and asked again.
+    // Later errors affect single datagrams, which are retransmitted.
     socket.on('error', () => {})
     return { socket, group }
   } catch (error) {
@@ -89,8 +91,8 @@ export async function openAsking(
   }
 }
 
-/** The same cluster by another address or family: its URLs are those of both. */
-function joined(known: Found, { announceList }: Discovered, from: string): Found {
+/** Merges a response for the same cluster from another address or IP family. */
+function merge(known: Found, { announceList }: Discovered, from: string): Found {
   const urls = new Set(known.announceList.flat())
   return {
     ...known,

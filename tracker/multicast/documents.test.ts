@@ -13,18 +13,18 @@ import { TABLE } from './options.ts'
 const BEGIN = '<!-- list: written by REWRITE=1 npm test -- tracker/multicast/documents.test.ts -->\n'
 const END = '<!-- end of the list -->'
 
-function holds(file: string, lines: readonly string[]): void {
+function assertSection(file: string, lines: readonly string[]): void {
   const url = new URL(`../../docs/${file}`, import.meta.url)
   const doc = readFileSync(url, 'utf8')
   const [from, to] = [doc.indexOf(BEGIN), doc.indexOf(END)]
   assert.ok(from >= 0 && to > from, `the marks are missing in ${file}`)
-  const wanted = `${doc.slice(0, from)}${BEGIN}\n${lines.join('\n').trim()}\n\n${doc.slice(to)}`
-  if (process.env.REWRITE === '1') writeFileSync(url, wanted)
-  else assert.equal(doc, wanted)
+  const expected = `${doc.slice(0, from)}${BEGIN}\n${lines.join('\n').trim()}\n\n${doc.slice(to)}`
+  if (process.env.REWRITE === '1') writeFileSync(url, expected)
+  else assert.equal(doc, expected)
 }
 
 test('docs/operations/lan-discovery.md has the options as they are', () => {
-  holds(
+  assertSection(
     'operations/lan-discovery.md',
     manualTables(TABLE).map((line) => line.replace(/^## /, '### ')),
   )
@@ -33,7 +33,7 @@ test('docs/operations/lan-discovery.md has the options as they are', () => {
 test('docs/reference/metrics.md has the metrics of the sidecar as they are', async () => {
   const registry = multicastMetrics(() => ({ counts: newCounts(), ready: true, links: 1, neighbours: 0 }))
   const metrics = await registry.getMetricsAsJSON()
-  holds('reference/metrics.md', [
+  assertSection('reference/metrics.md', [
     '| metric | kind | meaning |',
     '| --- | --- | --- |',
     ...metrics.map(({ name, type, help }) => `| \`${name}\` | ${type} | ${help} |`),

@@ -1,5 +1,5 @@
-// What the sidecar knows of the replica beside it: asked of its control API every few seconds, with the token
-// that the network key gives. Refuses: a replica of another key, and to go on believing one that is silent.
+// Polls the local replica's control API for the state that the sidecar needs, authenticating with the network
+// key. The state is discarded if the replica rejects the key or stops responding.
 
 import { Code, ConnectError } from '@connectrpc/connect'
 import { type Endpoint, endpointText } from '@skep/cli/values.ts'
@@ -11,59 +11,61 @@ export type Facts = {
   readonly name: string
   readonly clusterId: string
   readonly leads: boolean
-  /** '' : nobody is known to lead. */
+  /** Name of the leader, or '' if none is known. */
   readonly leader: string
-  /** Names, in their order. */
+  /** Member names, sorted. */
   readonly members: readonly string[]
-  /** Its --id; 0: not known yet. */
+  /** The replica's `--id`, or 0 if it is not known yet. */
   readonly number: number
-  /** Where the replica takes announces. */
+  /** The replica's announce ports. */
   readonly udpPort: number
   readonly httpPort: number
-  /** On which addresses; 0.0.0.0 and :: stand for all of a family. */
+  /** Listen addresses. 0.0.0.0 and :: mean all addresses of that family. */
   readonly hosts: readonly string[]
-  /** The cluster takes peers that are known by BEP 14. */
+  /** True if the cluster accepts peers from Local Service Discovery (BEP 14). */
   readonly lsd: boolean
 }
 
-/** Between two questions, milliseconds: while something is known, and until then. */
-const ASK_MS = 5000
-const ASK_SOON_MS = 1000
-/** Who shows wrong tokens, one or two, is answered as long as it is no more often, milliseconds. */
-const ASK_REFUSED_MS = 15_000
-const PATIENCE_MS = 2000
-/** Silent for so long, it counts as away, milliseconds. */
-const AWAY_MS = 12_000
+/** Polling intervals while the state is known, and while it is not. */
+const POLL_MS = 5000
+const POLL_UNKNOWN_MS = 1000
+/**
+ * Polling interval after an authentication failure, slow enough to stay under the invalid token rate limit.
+ */
+const POLL_REJECTED_MS = 15_000
+const TIMEOUT_MS = 2000
+/** The replica counts as down after this long without a response. */
+const DOWN_AFTER_MS = 12_000
 
 export class ReplicaFacts {
-  /** Null: not known, or no longer. */
+  /** The replica's state, or null if it is unknown. */
   facts: Facts | null = null
-  /** Why nothing is known, as a sentence; '' while it is. */
+  /** Why the state is unknown, or '' if it is known. */
   fault = 'the replica has not been asked yet'
   private readonly url: string
   private readonly keys: () => readonly string[]
-  private readonly told: () => void
+  private readonly onChange: () => void
   private client: { readonly of: readonly string[]; readonly client: ClusterClient } | null = null
   private heardMs = Number.NEGATIVE_INFINITY
   private refused = false
   private timer: NodeJS.Timeout | undefined
   private readonly stopping = new AbortController()
 
-  /** `told`: whenever something is otherwise than before. */
-  constructor(control: Endpoint, keys: () => readonly string[], told: () => void) {
+  /** `onChange` is called whenever the state or the error changes. */
+  constructor(control: Endpoint, keys: () => readonly string[], onChange: () => void) {
     this.url = `http://${endpointText(control)}`
     this.keys = keys
-    this.told = told
+    this.onChange = onChange
   }
 
-  /** Asks now, and again and again until `stop`. */
+  /** Polls now and keeps polling until `stop` is called. */
   async run(): Promise<void> {
     const before = JSON.stringify([this.facts, this.fault])
-    await this.ask()
+    await this.poll()
     if (this.stopping.signal.aborted) return
-    const pauseMs = this.refused ? ASK_REFUSED_MS : this.facts === null ? ASK_SOON_MS : ASK_MS
+    const pauseMs = this.refused ? POLL_REJECTED_MS : this.facts === null ? POLL_UNKNOWN_MS : POLL_MS
     this.timer = setTimeout(() => void this.run(), pauseMs)
-    if (JSON.stringify([this.facts, this.fault]) !== before) this.told()
+    if (JSON.stringify([this.facts, this.fault]) !== before) this.onChange()
   }
 
   stop(): void {
@@ -71,34 +73,38 @@ export class ReplicaFacts {
     clearTimeout(this.timer)
   }
 
-  private async ask(): Promise<void> {
+  private async poll(): Promise<void> {
     const keys = this.keys()
     if (this.client?.of !== keys)
       this.client = { of: keys, client: clusterClient(this.url, keys.map(controlToken)) }
     this.refused = false
-    const options = { timeoutMs: PATIENCE_MS, signal: this.stopping.signal }
+    const options = { timeoutMs: TIMEOUT_MS, signal: this.stopping.signal }
     const found =
       keys.length === 0
         ? 'the network key is not there yet'
-        : await this.client.client.status({}, options).then(factsOf, (error: unknown) => this.whyNot(error))
+        : await this.client.client
+            .status({}, options)
+            .then(factsOf, (error: unknown) => this.describeFailure(error))
     if (found === null) return
     this.facts = typeof found === 'string' ? null : found
     this.fault = typeof found === 'string' ? found : ''
     if (typeof found !== 'string') this.heardMs = performance.now()
   }
 
-  /** Null: it may only be busy. */
-  private whyNot(error: unknown): string | null {
+  /** Describes a failed poll. Returns null within the grace period, since the replica may just be busy. */
+  private describeFailure(error: unknown): string | null {
     this.refused = ConnectError.from(error).code === Code.Unauthenticated
     if (this.refused)
       return `the replica at ${this.url} has another network key: --network-key-file names its own`
-    return performance.now() - this.heardMs < AWAY_MS
+    return performance.now() - this.heardMs < DOWN_AFTER_MS
       ? null
       : `the replica's control API does not answer at ${this.url}`
   }
 }
 
-/** Why there are none, as a sentence, where it is no member of a cluster. */
+/**
+ * Extracts the state from a status response. Returns an error message if the replica is not a cluster member.
+ */
 function factsOf({ name, raft, birthAwaits, udpPort, httpPort, hosts, lsd }: StatusResponse): Facts | string {
   if (raft === undefined) return `the replica is no member of a cluster yet: ${birthAwaits}`
   if (raft.removed !== '') return `the replica was removed from its cluster: ${raft.removed}`

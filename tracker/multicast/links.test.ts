@@ -1,4 +1,4 @@
-// Which interface has the default route: the one that is joined where nobody named any.
+// Tests finding the interface of the default route, which is used if none is configured.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -6,7 +6,7 @@ import { defaultOf4, defaultOf6 } from './links.ts'
 
 const HEAD = 'Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n'
 
-test('of several default routes the one of the least metric counts; a network route is none', () => {
+test('the IPv4 default route with the lowest metric wins, and other routes are ignored', () => {
   const route = (name: string, destination: string, metric: number, mask: string): string =>
     `${name}\t${destination}\t0100A8C0\t0003\t0\t0\t${metric}\t${mask}\t0\t0\t0\n`
   const lan = route('eth1', '0000A8C0', 0, '00FFFFFF')
@@ -16,11 +16,11 @@ test('of several default routes the one of the least metric counts; a network ro
     ),
     'eth0',
   )
-  // Half of everything, as tunnels have it, is not the default either.
+  // The 0.0.0.0/1 route that VPNs install is not a default route.
   assert.equal(defaultOf4(HEAD + lan + route('tun0', '00000000', 0, '00000080')), null)
 })
 
-test('of IPv6 the same, but for the route that refuses what has none', () => {
+test('the IPv6 default route with the lowest metric wins, and the loopback reject route is ignored', () => {
   const zero = '0'.repeat(32)
   const route = (name: string, destination: string, bits: string, metric: string): string =>
     `${destination} ${bits} ${zero} 00 ${zero} ${metric} 00000001 00000000 00000003 ${name.padStart(8)}\n`

@@ -1,6 +1,5 @@
-// The local networks that this machine is on, as far as the sidecar was told of them: interfaces with their
-// addresses, looked at again and again, since they change, vanish and come back. Refuses: interfaces that
-// nobody named, but for that of the default route.
+// Lists and watches the network interfaces that multicast uses: the configured ones, or else that of the
+// default route. They are polled, because interfaces and addresses can change at any time.
 
 import { readFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
@@ -8,7 +7,7 @@ import type { Endpoint } from '@skep/cli/values.ts'
 
 export type LinkAddress = { readonly address: string; readonly prefix: number }
 
-/** An interface that is up. `index`: as the kernel counts them; 0: not known. */
+/** An interface that is up. `index` is the kernel's interface index, or 0 if unknown. */
 export type Link = {
   readonly name: string
   readonly index: number
@@ -17,10 +16,13 @@ export type Link = {
 
 const native = await import('../native/libc.ts').catch(() => null)
 
-/** Between two looks, milliseconds. */
-const LOOK_MS = 2000
+/** Polling interval. */
+const POLL_MS = 2000
 
-/** Those of `names` that are up; without names that of the default route, if there is one. */
+/**
+ * Returns the named interfaces that are up. If `names` is empty, returns the default route's interface, if
+ * any.
+ */
 export function linksNow(names: readonly string[]): Link[] {
   const all = networkInterfaces()
   const wanted = names.length > 0 ? names : [defaultInterface()].filter((name) => name !== null)
@@ -37,7 +39,10 @@ export function linksNow(names: readonly string[]): Link[] {
   })
 }
 
-/** Of IPv4, else of IPv6; null: none, or this system does not say. */
+/**
+ * Returns the interface of the IPv4 or else the IPv6 default route. Returns null if there is none or /proc is
+ * unavailable.
+ */
 function defaultInterface(): string | null {
   try {
     return (
@@ -55,7 +60,10 @@ const best = (routes: readonly Route[]): string | null =>
 
 const rows = (text: string): string[][] => text.split('\n').map((line) => line.trim().split(/\s+/))
 
-/** Of the text of /proc/net/route: interface, destination, gateway, flags, two counts, metric, mask. */
+/**
+ * Finds the default interface in /proc/net/route. Columns: interface, destination, gateway, flags, two
+ * counts, metric, mask.
+ */
 export const defaultOf4 = (text: string): string | null =>
   best(
     rows(text)
@@ -63,7 +71,10 @@ export const defaultOf4 = (text: string): string | null =>
       .map((row) => ({ name: row[0]!, metric: Number(row[6]) })),
   )
 
-/** Of the text of /proc/net/ipv6_route: destination, its bits, source, its bits, next hop, metric, ... */
+/**
+ * Finds the default interface in /proc/net/ipv6_route. Columns: destination, prefix length, source, prefix
+ * length, next hop, metric, two counts, flags, interface.
+ */
 export const defaultOf6 = (text: string): string | null =>
   best(
     rows(text)
@@ -71,26 +82,29 @@ export const defaultOf6 = (text: string): string | null =>
       .map((row) => ({ name: row[9] ?? '', metric: Number.parseInt(row[5] ?? '', 16) })),
   )
 
-/** The groups of those families that are spoken on a link. */
+/** Returns the groups of the IP families that the link has addresses for. */
 export const groupsOn = (
   { addresses }: Link,
   { group, group6 }: { readonly group: Endpoint | null; readonly group6: Endpoint | null },
 ): readonly Endpoint[] => {
-  const speaks = (v6: boolean): boolean => addresses.some(({ address }) => address.includes(':') === v6)
-  return [speaks(false) ? group : null, speaks(true) ? group6 : null].filter((one) => one !== null)
+  const hasFamily = (v6: boolean): boolean => addresses.some(({ address }) => address.includes(':') === v6)
+  return [hasFamily(false) ? group : null, hasFamily(true) ? group6 : null].filter((one) => one !== null)
 }
 
-/** Tells of the links now, and whenever they are others. The function that is returned ends it. */
-export function watchLinks(names: readonly string[], told: (links: readonly Link[]) => void): () => void {
+/**
+ * Calls `onChange` with the current links and again after each change. Returns a function that stops
+ * watching.
+ */
+export function watchLinks(names: readonly string[], onChange: (links: readonly Link[]) => void): () => void {
   let seen = ''
-  const look = (): void => {
+  const poll = (): void => {
     const links = linksNow(names)
     const text = JSON.stringify(links)
     if (text === seen) return
     seen = text
-    told(links)
+    onChange(links)
   }
-  look()
-  const timer = setInterval(look, LOOK_MS)
+  poll()
+  const timer = setInterval(poll, POLL_MS)
   return () => clearInterval(timer)
 }

@@ -1,6 +1,6 @@
-// A socket in a group that everybody on the link may speak in, for few and small messages: on node:dgram, and
-// bound to one interface, as sockets.ts makes them. Refuses: senders that are not on the link; more than so
-// much a second, since reading a message costs more than sending it.
+// Opens a node:dgram socket for a low-volume multicast group, bound to one interface by sockets.ts. Datagrams
+// from off-link senders are dropped. The receive rate is limited, because parsing a message costs more than
+// sending one.
 
 import { createSocket, type Socket } from 'node:dgram'
 import type { Endpoint } from '@skep/cli/values.ts'
@@ -10,15 +10,24 @@ import type { Counts } from './counters.ts'
 import type { Link } from './links.ts'
 import { openGroupFile } from './sockets.ts'
 
-/** Read of a socket in a second, bytes: what is said on a busy link, many times over. */
-const BYTES_MOST = 128 << 10
+/** Maximum bytes processed per socket and second. This is many times the traffic of a busy link. */
+const MAX_BYTES_PER_SECOND = 128 << 10
 const SECOND_MS = 1000
 
-/** `from.address`: without its interface. */
-export type Taken = (bytes: Uint8Array, from: { readonly address: string; readonly port: number }) => void
+/** Datagram handler. `from.address` has no zone suffix. */
+export type DatagramHandler = (
+  bytes: Uint8Array,
+  from: { readonly address: string; readonly port: number },
+) => void
 
-/** `hops`: how far datagrams may go. Throws SocketError. */
-export function openLocal(link: Link, group: Endpoint, hops: number, counts: Counts, taken: Taken): Socket {
+/** Joins a group on a link. `hops` is the TTL of outgoing datagrams. Throws `SocketError`. */
+export function openLocal(
+  link: Link,
+  group: Endpoint,
+  hops: number,
+  counts: Counts,
+  onDatagram: DatagramHandler,
+): Socket {
   const onLink = new Networks([...link.addresses.map((one) => `${one.address}/${one.prefix}`), 'fe80::/10'])
   const socket = createSocket(group.host.includes(':') ? 'udp6' : 'udp4')
   let sinceMs = 0
@@ -30,16 +39,17 @@ export function openLocal(link: Link, group: Endpoint, hops: number, counts: Cou
       read = 0
     }
     read += bytes.length
-    if (read > BYTES_MOST) {
+    if (read > MAX_BYTES_PER_SECOND) {
       counts.localUnread++
       return
     }
     const address = from.address.split('%')[0]!
     const words = new Int32Array(mappedAddress(address)!.buffer)
-    if (onLink.has(words[0]!, words[1]!, words[2]!, words[3]!)) taken(bytes, { address, port: from.port })
+    if (onLink.has(words[0]!, words[1]!, words[2]!, words[3]!))
+      onDatagram(bytes, { address, port: from.port })
   })
   socket.bind({ fd: openGroupFile(link, group, hops) })
-  // A link that vanishes: others notice, and close this.
+  // If the link disappears, the link watcher notices and closes this socket.
   socket.on('error', () => {})
   return socket
 }

@@ -1,17 +1,17 @@
-// Every way to find trackers on the local network at once: the cluster's own group, and multicast DNS, which
-// passes where switches hold back other groups, and finds trackers of others. Refuses: to say the same
-// cluster twice; what its leader said counts.
+// Runs both discovery methods in parallel: the cluster's own multicast group, and multicast DNS, which also
+// works where switches block other groups and finds third-party trackers. If both find a cluster, the
+// leader's response is used.
 
 import type { Endpoint } from '@skep/cli/values.ts'
-import { askLinks, type Found } from './asking.ts'
+import { type Found, queryLinks } from './asking.ts'
 import { browseLinks } from './dns-sd/browsing.ts'
 import type { Link } from './links.ts'
 
-/** Once one way has found something, the other one has so long, milliseconds. */
+/** Time given to the other method after one has found a tracker. */
 const OTHER_MS = 500
 
-/** Within `timeoutMs` some, or none. Rejects when nothing can be sent on any link. */
-export async function lookEverywhere(
+/** Returns the trackers found within `timeoutMs`, possibly none. Rejects if no link can send. */
+export async function discoverTrackers(
   links: readonly Link[],
   groups: { readonly group: Endpoint | null; readonly group6: Endpoint | null },
   timeoutMs: number,
@@ -22,15 +22,15 @@ export async function lookEverywhere(
     if (found.length > 0) timer ??= setTimeout(() => enough.abort(), OTHER_MS)
     return found
   }
-  const ways = [
-    askLinks(links, groups, timeoutMs, enough.signal),
+  const methods = [
+    queryLinks(links, groups, timeoutMs, enough.signal),
     browseLinks(links, timeoutMs, enough.signal),
   ]
-  const [asked, browsed] = await Promise.allSettled(ways.map((way) => way.then(then)))
+  const [queried, browsed] = await Promise.allSettled(methods.map((method) => method.then(then)))
   clearTimeout(timer)
-  if (asked!.status === 'rejected' && browsed!.status === 'rejected') throw asked!.reason
-  const said = asked!.status === 'fulfilled' ? asked!.value : []
-  const named = browsed!.status === 'fulfilled' ? browsed!.value : []
-  const known = new Set(said.map(({ cluster }) => cluster))
-  return [...said, ...named.filter(({ cluster }) => !known.has(cluster))]
+  if (queried!.status === 'rejected' && browsed!.status === 'rejected') throw queried!.reason
+  const fromGroup = queried!.status === 'fulfilled' ? queried!.value : []
+  const fromDns = browsed!.status === 'fulfilled' ? browsed!.value : []
+  const known = new Set(fromGroup.map(({ cluster }) => cluster))
+  return [...fromGroup, ...fromDns.filter(({ cluster }) => !known.has(cluster))]
 }

@@ -9,13 +9,13 @@ import type { Counts } from './counters.ts'
 export type MulticastFigures = {
   readonly counts: Counts
   readonly ready: boolean
-  /** Interfaces on which the groups are joined. */
+  /** Number of interfaces on which the groups are joined. */
   readonly links: number
-  /** Other replicas whose sidecars are heard. */
+  /** Number of other replicas whose sidecars are visible. */
   readonly neighbours: number
 }
 
-/** `figures` is asked when somebody reads. */
+/** Creates the registry. `figures` is called on each scrape. */
 export function multicastMetrics(figures: () => MulticastFigures): Registry {
   const registry = new Registry()
   const registers = [registry]

@@ -1,22 +1,21 @@
-// Sidecars that get to know each other, and recordings of what they said: only who has heard me lately
-// counts.
+// Tests neighbor discovery between sidecars and its replay protection.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Neighbour, Said } from '@skep/wire/neighbour.ts'
 import { GONE_MS, Neighbours } from './neighbours.ts'
 
-const neighbour = (name: string): Neighbour => ({ name, addresses: ['192.0.2.1'], udpPort: 1, httpPort: 2 })
+const neighbor = (name: string): Neighbour => ({ name, addresses: ['192.0.2.1'], udpPort: 1, httpPort: 2 })
 
 let sessions = 0
 const newcomer = (name: string) => {
   const core = new Neighbours(() => (++sessions).toString(16).padStart(16, '0'))
-  const word = (nowMs: number): Said => ({ neighbour: neighbour(name), ...core.speak(nowMs) })
+  const word = (nowMs: number): Said => ({ neighbour: neighbor(name), ...core.speak(nowMs) })
   const known = (nowMs: number): string[] => core.now(nowMs).map((one) => one.name)
   return { core, word, known }
 }
 
-test('two know each other after one word each and an answer, and forget who is silent', () => {
+test('two sidecars discover each other in three messages, and expire a silent neighbor', () => {
   const [a, b] = [newcomer('a'), newcomer('b')]
   assert.equal(b.core.take(a.word(0), 0), 'unproven')
   assert.equal(a.core.take(b.word(1), 1), 'new')
@@ -27,7 +26,7 @@ test('two know each other after one word each and an answer, and forget who is s
   assert.deepEqual(b.known(3 + GONE_MS), [])
 })
 
-test('they go on knowing each other while their sessions change', () => {
+test('neighbors stay known across session changes', () => {
   const [a, b] = [newcomer('a'), newcomer('b')]
   for (let nowMs = 0; nowMs < 600_000; nowMs += 2000) {
     const [ofA, ofB] = [a.word(nowMs), b.word(nowMs)]
@@ -37,16 +36,16 @@ test('they go on knowing each other while their sessions change', () => {
   }
 })
 
-test('what was heard before does not count, though datagrams may overtake each other', () => {
+test('duplicates are rejected, while reordering within the window is accepted', () => {
   const [a, b] = [newcomer('a'), newcomer('b')]
   a.core.take(b.word(0), 0)
-  const words = Array.from({ length: 40 }, () => a.word(0))
-  const take = (i: number): string => b.core.take(words[i]!, 0)
+  const messages = Array.from({ length: 40 }, () => a.word(0))
+  const take = (i: number): string => b.core.take(messages[i]!, 0)
   assert.deepEqual([take(2), take(0), take(1), take(0), take(2)], ['new', 'known', 'known', 'again', 'again'])
   assert.deepEqual([take(39), take(38), take(7), take(39)], ['known', 'known', 'again', 'again'])
 })
 
-test('a recording counts at no time: not for who has started since, nor once its session is forgotten', () => {
+test('a replayed message is rejected after a restart and after its session is evicted', () => {
   const [a, b] = [newcomer('a'), newcomer('b')]
   a.core.take(b.word(0), 0)
   const recording = a.word(1)
@@ -56,7 +55,7 @@ test('a recording counts at no time: not for who has started since, nor once its
   assert.equal(restarted.core.take(recording, 2), 'unproven')
   for (let nowMs = 1000; nowMs < 1_000_000; nowMs += 1000) {
     b.word(nowMs)
-    // Others come and go, so that there is no room for old sessions.
+    // Create many other sessions, so that old ones are evicted.
     b.core.take(newcomer('c').word(nowMs), nowMs)
     assert.notEqual(b.core.take(recording, nowMs), 'new', `${nowMs}`)
   }

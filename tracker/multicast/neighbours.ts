@@ -1,28 +1,34 @@
-// Which replicas have a sidecar on this link, as their sidecars say. A core without clock, chance and socket.
-// Nothing counts twice (each session has a counter and a window of what was heard), and nothing that was
-// recorded counts at all: whoever speaks must name my own session, which changes every minute, so it has
-// heard me lately. Refuses: more sessions than a cluster has in its largest form.
+// Tracks which replicas have a sidecar on this link, from the sidecars' messages. It does no I/O. Duplicates
+// are rejected with a counter and a sliding window per session. Replays are rejected because a sender must
+// echo this sidecar's session ID, which changes every minute. The number of sessions is bounded.
 
 import { HEARD_MOST, type Neighbour, type Said } from '@skep/wire/neighbour.ts'
 
-/** How long a session of one's own is the newest, milliseconds; the one before it still counts. */
+/** Lifetime of this sidecar's session ID. The previous one also stays valid. */
 const SESSION_MS = 60_000
-/** A session is remembered longer than any recording of it could name one of mine, milliseconds. */
+/**
+ * How long other sessions are remembered. This exceeds the time in which a replay could still echo a valid
+ * session ID.
+ */
 const REMEMBERED_MS = 3 * SESSION_MS
-/** Silent for so long, a neighbour has gone, milliseconds. */
+/** A neighbor expires after this long without a message. */
 export const GONE_MS = 7000
-const SESSIONS_MOST = 256
-/** Datagrams may overtake each other by so many. */
+const MAX_SESSIONS = 256
+/** Size of the anti-replay window, which bounds reordering. */
 const WINDOW = 32
 
 type Session = { highest: number; seen: number; heardMs: number }
 
 /**
- * `new`: it counts, and its sender was not known. `known`: it counts. `again`: heard before, or too old.
- * `unproven`: its sender has not heard me yet, or it is a recording: speak soon. `own`: my own word came
- * back.
+ * Result of receiving a message:
+ * - `new`: accepted, from a new neighbor.
+ * - `known`: accepted, from a known neighbor.
+ * - `again`: a duplicate, or too old.
+ * - `unproven`: it does not echo our session, so the sender has not heard us yet or it is a replay. Send a
+ *   message soon.
+ * - `own`: our own message, looped back.
  */
-export type Taken = 'new' | 'known' | 'again' | 'unproven' | 'own'
+export type NeighborResult = 'new' | 'known' | 'again' | 'unproven' | 'own'
 
 export class Neighbours {
   private readonly makeSession: () => string
@@ -33,12 +39,12 @@ export class Neighbours {
   private ownSinceMs = Number.NEGATIVE_INFINITY
   private counter = 0
 
-  /** `makeSession`: 16 random hexadecimal digits. */
+  /** `makeSession` returns 16 random hexadecimal digits. */
   constructor(makeSession: () => string) {
     this.makeSession = makeSession
   }
 
-  /** What goes beside my own word, this time. */
+  /** Returns the session fields for the next outgoing message. */
   speak(nowMs: number): Pick<Said, 'session' | 'counter' | 'heard'> {
     if (nowMs - this.ownSinceMs >= SESSION_MS) {
       this.before = this.own
@@ -52,7 +58,7 @@ export class Neighbours {
     return { session: this.own, counter: ++this.counter, heard: heard.slice(-HEARD_MOST) }
   }
 
-  take({ neighbour, session, counter, heard }: Said, nowMs: number): Taken {
+  take({ neighbour, session, counter, heard }: Said, nowMs: number): NeighborResult {
     if (session === this.own || session === this.before) return 'own'
     if (!this.isFirst(session, counter, nowMs)) return 'again'
     if (!heard.includes(this.own) && (this.before === '' || !heard.includes(this.before))) return 'unproven'
@@ -65,7 +71,7 @@ export class Neighbours {
     return this.neighbours.size
   }
 
-  /** By name. */
+  /** Returns the current neighbors, sorted by name. */
   now(nowMs: number): Neighbour[] {
     for (const [name, { heardMs }] of this.neighbours)
       if (nowMs - heardMs >= GONE_MS) this.neighbours.delete(name)
@@ -74,7 +80,7 @@ export class Neighbours {
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
-  /** The window of RFC 4303, 3.4.3: bit i of `seen` is the counter `highest` - i. */
+  /** Anti-replay check (RFC 4303, section 3.4.3). Bit i of `seen` stands for the counter `highest` - i. */
   private isFirst(name: string, counter: number, nowMs: number): boolean {
     const session = this.sessions.get(name) ?? this.remember(name, nowMs)
     if (session === null) return false
@@ -88,12 +94,12 @@ export class Neighbours {
     return true
   }
 
-  /** Null: there are too many. */
+  /** Starts tracking a session. Returns null if the table is full. */
   private remember(name: string, nowMs: number): Session | null {
-    if (this.sessions.size >= SESSIONS_MOST)
+    if (this.sessions.size >= MAX_SESSIONS)
       for (const [old, { heardMs }] of this.sessions)
         if (nowMs - heardMs >= REMEMBERED_MS) this.sessions.delete(old)
-    if (this.sessions.size >= SESSIONS_MOST) return null
+    if (this.sessions.size >= MAX_SESSIONS) return null
     const session = { highest: 0, seen: 1, heardMs: nowMs }
     this.sessions.set(name, session)
     return session

@@ -1,4 +1,4 @@
-// A sidecar finds its replica by as few words as people can be asked for.
+// Tests that the sidecar derives its other ports from `--replica`.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -13,7 +13,7 @@ function portsOf(flags: Partial<Record<keyof MulticastConfig, string>>): number[
   return [replica.port, control.port, healthPort]
 }
 
-test('a sidecar beside replica i of skep start --replicas has its ports, unless it is told others', () => {
+test('the default ports follow those of replica i of skep start --replicas, unless set explicitly', () => {
   assert.deepEqual(portsOf({}), [5557, 8169, 8170])
   assert.deepEqual(portsOf({ replica: '127.0.0.1:5577' }), [5577, 8189, 8190])
   const all = { replica: '127.0.0.1:5577', control: '127.0.0.1:8169', healthPort: '8170' }

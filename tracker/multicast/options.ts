@@ -1,5 +1,5 @@
-// Options of `skep multicast`, in one table: help, variables, files and --print-config are made from it.
-// Refuses: what the replica beside it can tell by itself.
+// The option table of `skep multicast`, from which its help, environment variables, config file and
+// `--print-config` are derived.
 
 import { keysOf, type Option, type OptionTable } from '@skep/cli/options.ts'
 import { ENDPOINT, type Endpoint, group, HOST, INTERFACES, LOOPBACKS, PORT } from '@skep/cli/values.ts'
@@ -7,23 +7,23 @@ import { DISCOVERY_GROUP_4, DISCOVERY_GROUP_6, DISCOVERY_PORT } from '@skep/wire
 import { OPTIONS as TRACKER } from '../config/options.ts'
 import type { TrackerConfig } from '../config/shape.ts'
 
-/** As `skep start --replicas` has them: between the ports of one replica and the next, and replicas. */
+/** The port offset between replicas and the maximum number of replicas in `skep start --replicas`. */
 const PORT_STEP = 10
-const REPLICAS_MOST = 9
+const MAX_REPLICAS = 9
 
 export type MulticastConfig = Pick<
   TrackerConfig,
   'dataDir' | 'networkKeyFile' | 'healthPort' | 'logLevel' | 'logFormat'
 > & {
-  /** Empty: that of the default route. */
+  /** Empty means the interface of the default route. */
   readonly interfaces: readonly string[]
   readonly replica: Endpoint
   readonly control: Endpoint
-  /** Null: not in this family. */
+  /** Null disables this IP family. */
   readonly group: Endpoint | null
   readonly group6: Endpoint | null
   readonly healthHost: string
-  /** Not empty: there is no replica here, only clients. */
+  /** If not empty, the process runs as a proxy for local clients instead of as a sidecar. */
   readonly listen: readonly string[]
 }
 
@@ -110,22 +110,25 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
   logFormat: { ...TRACKER.logFormat, group: 'health' },
 }
 
-/** By how much the ports of a replica with this `--proxied-udp-port` are above a first one's. */
-export function portsAbove(proxiedUdpPort: number): number {
-  const above = proxiedUdpPort - OPTIONS.replica.default.port
-  return above > 0 && above % PORT_STEP === 0 && above / PORT_STEP < REPLICAS_MOST ? above : 0
+/**
+ * Returns the port offset of the local replica with this `--proxied-udp-port`, or 0 if the port does not fit
+ * the pattern.
+ */
+export function portOffset(proxiedUdpPort: number): number {
+  const offset = proxiedUdpPort - OPTIONS.replica.default.port
+  return offset > 0 && offset % PORT_STEP === 0 && offset / PORT_STEP < MAX_REPLICAS ? offset : 0
 }
 
 function derive(
   config: MulticastConfig,
   isDefault: (key: keyof MulticastConfig) => boolean,
 ): MulticastConfig {
-  const above = portsAbove(config.replica.port)
+  const offset = portOffset(config.replica.port)
   const { control, healthPort } = config
   return {
     ...config,
-    control: isDefault('control') ? { ...control, port: control.port + above } : control,
-    healthPort: isDefault('healthPort') ? healthPort + above : healthPort,
+    control: isDefault('control') ? { ...control, port: control.port + offset } : control,
+    healthPort: isDefault('healthPort') ? healthPort + offset : healthPort,
   }
 }
 
@@ -140,16 +143,16 @@ export const TABLE: OptionTable<MulticastConfig> = {
     group === null && group6 === null ? '--group and --group6 are both off: there is nothing to join' : null,
 }
 
-const wordsOf = (keys: readonly (keyof MulticastConfig)[]): string[] =>
+const flagsOf = (keys: readonly (keyof MulticastConfig)[]): string[] =>
   keys.map((key) => `--${OPTIONS[key].flag}`)
 
-/** For completion. */
-export const MULTICAST_WORDS = wordsOf(keysOf(TABLE))
+/** Flags for shell completion. */
+export const MULTICAST_WORDS = flagsOf(keysOf(TABLE))
 export const DISCOVER_KEYS = ['interfaces', 'group', 'group6'] as const
-export const DISCOVER_WORDS = [...wordsOf(DISCOVER_KEYS), '--timeout', '--json']
+export const DISCOVER_WORDS = [...flagsOf(DISCOVER_KEYS), '--timeout', '--json']
 
-/** Where the replica was told its folder and key by variables, the sidecar finds them there, too. */
-export const withReplicas = (environment: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {
+/** Uses the replica's SKEP_DATA_DIR and SKEP_NETWORK_KEY_FILE as defaults for the sidecar's own variables. */
+export const inheritReplicaEnvironment = (environment: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {
   const { SKEP_DATA_DIR, SKEP_NETWORK_KEY_FILE } = environment
   return {
     ...(SKEP_DATA_DIR !== undefined && { SKEP_MULTICAST_DATA_DIR: SKEP_DATA_DIR }),

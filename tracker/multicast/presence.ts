@@ -1,5 +1,5 @@
-// What one link is told of the cluster: other sidecars hear where this replica takes announces here, and who
-// asks for trackers hears of all replicas. Refuses: sockets; addresses on which the replica does not listen.
+// Builds the cluster's messages for one link: neighbor announcements, which tell other sidecars where this
+// replica listens, and discovery responses, which list all replicas. It does no I/O.
 
 import { randomBytes } from 'node:crypto'
 import { encodeDiscovered } from '@skep/wire/discovery.ts'
@@ -15,29 +15,31 @@ import type { Facts } from './facts.ts'
 import type { Link } from './links.ts'
 import { Neighbours } from './neighbours.ts'
 
-/** What was found stands for so long, milliseconds. */
-const ANSWER_MS = 1000
+/** How long an encoded discovery response is cached. */
+const RESPONSE_CACHE_MS = 1000
 
 export type PresenceParts = {
   readonly link: Link
   readonly facts: () => Facts | null
-  /** The one in use first. */
+  /** Returns the sealing keys, active key first. */
   readonly keys: () => readonly SealingKey[]
   readonly counts: Counts
-  /** Another cluster uses this group. */
+  /** Called when another cluster is seen on this group. */
   readonly stranger: (cluster: string) => void
 }
 
 export class Presence {
   private readonly parts: PresenceParts
   private readonly neighbours = new Neighbours(() => randomBytes(SESSION_BYTES).toString('hex'))
-  private readonly answers: { readonly of: Facts; readonly atMs: number; readonly bytes: Uint8Array }[] = []
+  private readonly responses: { readonly of: Facts; readonly atMs: number; readonly bytes: Uint8Array }[] = []
 
   constructor(parts: PresenceParts) {
     this.parts = parts
   }
 
-  /** For the other sidecars; null: there is nothing to say yet. */
+  /**
+   * Returns the announcement for other sidecars, or null if the replica's state or the key is not known yet.
+   */
   word(nowMs: number): Uint8Array | null {
     const { facts, keys } = this.parts
     const [key] = keys()
@@ -46,7 +48,10 @@ export class Presence {
     return encodeNeighbour(facts()!.clusterId, key, { neighbour: own, ...this.neighbours.speak(nowMs) })
   }
 
-  /** Takes another sidecar's word. True: answer it soon, it does not know this one. */
+  /**
+   * Handles another sidecar's announcement. Returns true if this sidecar should announce itself soon, because
+   * the sender may not know it yet.
+   */
   take(bytes: Uint8Array, nowMs: number): boolean {
     const { counts, facts, keys, stranger } = this.parts
     const heard = decodeNeighbour(bytes, facts()?.clusterId ?? '', keys())
@@ -64,18 +69,18 @@ export class Presence {
     return this.neighbours.size
   }
 
-  /** The answer to a question for trackers, without its transaction; null: nothing is known. */
+  /** Returns the discovery response with a transaction ID of 0, or null if the replica's state is unknown. */
   discovered(v6: boolean, nowMs: number): Uint8Array | null {
     const facts = this.parts.facts()
     const own = this.own()
     if (facts === null || own === null) return null
-    const known = this.answers[Number(v6)]
-    if (known?.of === facts && nowMs - known.atMs < ANSWER_MS) return known.bytes
+    const known = this.responses[Number(v6)]
+    if (known?.of === facts && nowMs - known.atMs < RESPONSE_CACHE_MS) return known.bytes
     const others = this.neighbours.now(nowMs).filter(({ name }) => name !== facts.name)
     const { clusterId: cluster, name: leader, number: leaderId, members } = facts
     const announceList = tiersOf([own, ...others], v6)
     const bytes = encodeDiscovered(0, { announceList, cluster, leader, leaderId, members })
-    this.answers[Number(v6)] = { of: facts, atMs: nowMs, bytes }
+    this.responses[Number(v6)] = { of: facts, atMs: nowMs, bytes }
     return bytes
   }
 
@@ -88,7 +93,7 @@ export class Presence {
   }
 }
 
-/** On which of the link's addresses a replica takes announces. */
+/** Returns the link's addresses on which the replica listens, excluding IPv6 link-local ones. */
 export const addressesOn = ({ hosts }: Facts, link: Link): string[] =>
   link.addresses
     .map(({ address }) => address)
@@ -96,23 +101,23 @@ export const addressesOn = ({ hosts }: Facts, link: Link): string[] =>
     .filter((one) => hosts.includes(one) || hosts.includes(one.includes(':') ? '::' : '0.0.0.0'))
 
 /**
- * Announce URLs, a tier each, by UDP first: clients that get no answer go on to the next. Of the asker's
- * family where there are any.
+ * Returns one announce URL per tier, UDP first, so that clients fail over in order. Uses the client's IP
+ * family if any replica has it.
  */
 export function tiersOf(replicas: readonly Neighbour[], v6: boolean): string[][] {
-  const places = (family6: boolean): { host: string; udpPort: number; httpPort: number }[] =>
+  const endpoints = (family6: boolean): { host: string; udpPort: number; httpPort: number }[] =>
     replicas.flatMap(({ addresses, udpPort, httpPort }) => {
       const host = addresses.find((address) => address.includes(':') === family6)
       return host === undefined ? [] : [{ host: family6 ? `[${host}]` : host, udpPort, httpPort }]
     })
-  const asked = places(v6)
-  const found = asked.length > 0 ? asked : places(!v6)
+  const preferred = endpoints(v6)
+  const found = preferred.length > 0 ? preferred : endpoints(!v6)
   const tier = (kind: string, host: string, port: number): string[][] =>
     port === 0 ? [] : [[`${kind}://${host}:${port}/announce`]]
   return [
     ...found.flatMap(({ host, udpPort }) => tier('udp', host, udpPort)),
     ...found.flatMap(({ host, httpPort }) => tier('http', host, httpPort)),
-    // Of browsers.
+    // For WebTorrent clients.
     ...found.flatMap(({ host, httpPort }) => tier('ws', host, httpPort)),
   ]
 }

@@ -1,13 +1,13 @@
-// Waits for datagrams on all links without holding up the thread, and takes them in turns. Links come and go
-// only between two waits, so that no socket is closed while the kernel looks at it. Refuses: to wake up while
-// nothing happens, but for once a second.
+// Event loop for the relays' sockets. It polls all links without blocking the thread and services them in
+// turn. The set of links changes only between polls, so that no socket is closed while it is being polled.
+// When idle, it wakes once per second.
 
 import { closeSync } from 'node:fs'
 import { setImmediate as breathe } from 'node:timers/promises'
 import { createEventFd, Poller, signal } from '../udp/mmsg.ts'
 import type { Relay } from './relay.ts'
 
-/** A process that ends without `stop` waits for so long at most, milliseconds. */
+/** Poll timeout. It bounds the exit delay of a process that ends without calling `stop`. */
 const SLEEP_MS = 1000
 
 export class Pump {
@@ -18,15 +18,15 @@ export class Pump {
   private stopping = false
   private readonly ended: Promise<void>
 
-  /** `failed`: a relay that threw; it is closed and left out from then on. */
+  /** `failed` is called for a relay that throws. That relay is then closed and dropped. */
   constructor(failed: (relay: Relay, error: unknown) => void) {
     this.failed = failed
     this.ended = this.run()
   }
 
-  /** Serves these from now on, and closes those that are no longer among them. */
+  /** Replaces the set of relays, and closes those that were removed. */
   serve(relays: readonly Relay[]): void {
-    // Replaced before it was ever served: nobody else closes it.
+    // A relay that is replaced before the loop picked it up must be closed here.
     for (const relay of this.next) if (!relays.includes(relay) && !this.relays.includes(relay)) relay.close()
     this.next = relays
     signal(this.eventFd)
@@ -52,9 +52,9 @@ export class Pump {
       }
       if (this.stopping) return
       await poller.waitAside(SLEEP_MS)
-      // Where others have taken their place, what lies in the old sockets lies in the new ones, too.
+      // Skip the old relays if they were replaced. The new sockets received the same datagrams.
       if (this.next === this.relays) for (const relay of this.relays) this.turn(relay)
-      // Under a flood, too, others of this thread get their turn.
+      // Yield to the event loop, so that a flood cannot starve other work.
       await breathe()
     }
   }

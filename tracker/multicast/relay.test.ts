@@ -1,4 +1,4 @@
-// A link's way of requests and answers, over real sockets on loopback: a replica of the test's own decides.
+// Tests the relay over real loopback sockets with a fake replica.
 
 import assert from 'node:assert/strict'
 import { createSocket, type Socket } from 'node:dgram'
@@ -23,7 +23,11 @@ const FACTS: Facts = {
   ...{ udpPort: 6969, httpPort: 8168, hosts: ['0.0.0.0'], lsd: false, number: 1 },
 }
 
-type Came = { readonly header: ProxyHeader; readonly request: Uint8Array; answer(bytes: Uint8Array): void }
+type ForwardedRequest = {
+  readonly header: ProxyHeader
+  readonly request: Uint8Array
+  answer(bytes: Uint8Array): void
+}
 
 async function open(address: string): Promise<Socket> {
   const socket = createSocket('udp4')
@@ -32,8 +36,8 @@ async function open(address: string): Promise<Socket> {
   return socket
 }
 
-/** A relay between the group and `replica`, which takes what comes; a client on loopback. */
-async function world(replica: (came: Came) => void) {
+/** Creates a relay and a loopback client. `replica` handles each forwarded request. */
+async function world(replica: (forwarded: ForwardedRequest) => void) {
   const { Relay } = native as typeof import('./relay.ts')
   const { Pump } = await import('./pump.ts')
   const { Presence } = await import('./presence.ts')
@@ -52,7 +56,7 @@ async function world(replica: (came: Came) => void) {
     }
     replica({ header, request: bytes.subarray(head), answer })
   })
-  // A port that nobody has: the group's is the same for all.
+  // Find a free port to use as the group's port.
   const free = await open('127.0.0.1')
   const group = { host: '239.192.69.69', port: free.address().port }
   free.close()
@@ -88,7 +92,7 @@ const connected = (request: Uint8Array): Uint8Array => {
   return encodeAnswer({ kind: 'connect', transactionId, connectionId: 5n }, 4)
 }
 
-test('a request comes to the replica as its client sent it, and the answer to the client', {
+test('a request reaches the replica with the client address, and the response reaches the client', {
   skip,
 }, async () => {
   const headers: ProxyHeader[] = []
@@ -109,20 +113,20 @@ test('a request comes to the replica as its client sent it, and the answer to th
   await w.end()
 })
 
-test('who asks for trackers hears of them when the replica connects him, and else nothing', {
+test('a discovery query is answered only if the replica accepts its connect request', {
   skip,
 }, async () => {
   let leads = false
-  let asked = Promise.withResolvers<void>()
+  let received = Promise.withResolvers<void>()
   const w = await world(({ request, answer }) => {
     if (leads) answer(connected(request))
-    asked.resolve()
+    received.resolve()
   })
   w.send(encodeQuestion(1))
-  await asked.promise
+  await received.promise
   leads = true
-  asked = Promise.withResolvers()
-  // One that is shorter than an answer may be is not even asked about.
+  received = Promise.withResolvers()
+  // A query shorter than the largest response is dropped, which prevents amplification.
   w.send(encodeQuestion(2).subarray(0, 1199))
   w.send(encodeQuestion(0xfffffff3))
   const [bytes] = (await once(w.client, 'message')) as [Uint8Array]
@@ -138,10 +142,10 @@ test('who asks for trackers hears of them when the replica connects him, and els
   await w.end()
 })
 
-test('one address gets a few answers a second, whatever it asks', { skip }, async () => {
+test('discovery responses are rate-limited per address', { skip }, async () => {
   const w = await world(({ request, answer }) => answer(connected(request)))
   for (let i = 0; i < 100; i++) w.send(encodeQuestion(i))
-  // It comes behind them all.
+  // This request marks the end, since it is processed after all the queries.
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))
   for (;;) {
     const [bytes] = (await once(w.client, 'message')) as [Uint8Array]

@@ -1,6 +1,6 @@
-// One link: what clients send to the group goes to the replica beside this process, and its answers to the
-// clients, by unicast. The replica alone decides who answers and when, at most once among all replicas.
-// Nothing is allocated for a request. Refuses: senders that are not on this link.
+// Relays one link's multicast requests to the local replica, and sends its responses to the clients by
+// unicast. The replica decides whether to respond, so that at most one replica does. Datagrams from off-link
+// senders are dropped. The request path does not allocate.
 
 import type { Endpoint } from '@skep/cli/values.ts'
 import { HEAD_BYTES, kindOf, NEIGHBOUR, QUESTION, QUESTION_BYTES } from '@skep/wire/discovery.ts'
@@ -15,47 +15,47 @@ import type { Counts } from './counters.ts'
 import type { Link } from './links.ts'
 import type { Presence } from './presence.ts'
 import { ageMs, type Clocks, openGroup, putEndpoint, SocketError } from './sockets.ts'
-import { ANSWER_BYTES, Way } from './way.ts'
+import { MAX_RESPONSE_BYTES, ReplicaUpstream } from './way.ts'
 
-/** Stands for the group's port where the replica is only asked whether it may answer a question. */
-const MAY_ANSWER = 0
-/** Words 2 of an IPv4-mapped address. */
+/** Destination port that marks a connect request sent on behalf of a discovery query. */
+const DISCOVERY_MARKER_PORT = 0
+/** The third 32-bit word of an IPv4-mapped IPv6 address. */
 const MAPPED = -65536
-/** Batches of a socket in one turn. */
-const BATCHES_MOST = 8
+/** Maximum number of batches read from a socket per iteration. */
+const MAX_BATCHES = 8
 
 export type RelayParts = {
   readonly link: Link
-  /** One or two, of different families. */
+  /** One or two groups, at most one per IP family. */
   readonly groups: readonly Endpoint[]
   readonly replica: Endpoint
   readonly counts: Counts
   readonly clocks: Clocks
-  /** What is told on this link. */
+  /** Builds this link's neighbor and discovery messages. */
   readonly presence: Presence
-  /** The replica answers, and did not before. */
+  /** Called when a previously silent replica responds. */
   readonly heard: () => void
-  /** Another sidecar does not know this one yet. */
+  /** Called when another sidecar does not know this one yet. */
   readonly unknown: (relay: Relay) => void
 }
 
-/** A socket in a group. */
-type Side = { readonly socket: BatchSocket; readonly at: Endpoint; readonly group: Uint8Array }
+/** A socket that has joined a group. */
+type GroupSocket = { readonly socket: BatchSocket; readonly at: Endpoint; readonly group: Uint8Array }
 
 export class Relay {
   readonly link: Link
   readonly sockets: readonly BatchSocket[]
   private readonly parts: RelayParts
-  private readonly sides: readonly Side[]
-  private readonly way: Way
+  private readonly sides: readonly GroupSocket[]
+  private readonly upstream: ReplicaUpstream
   private readonly onLink: Networks
-  private readonly allowance = new Allowance()
+  private readonly queryLimit = new Allowance()
   private readonly connect = encodeRequest({ kind: 'connect', transactionId: 0 })
-  /** Whom the datagram at hand is from. */
+  /** Source address of the current datagram. */
   private readonly client: Uint8Array = new Uint8Array(16)
   private readonly clientWords: Int32Array = new Int32Array(this.client.buffer)
 
-  /** Joins the groups. Throws SocketError, and leaves nothing open then. */
+  /** Joins the groups. On failure, closes all sockets and throws `SocketError`. */
   constructor(parts: RelayParts) {
     this.parts = parts
     const { link, replica, groups } = parts
@@ -63,36 +63,36 @@ export class Relay {
     if (groups.length === 0) throw new SocketError(`${link.name} has no address of the group's family`)
     const networks = link.addresses.map(({ address, prefix }) => `${address}/${prefix}`)
     this.onLink = new Networks([...networks, 'fe80::/10'])
-    this.way = new Way(replica)
-    const sides: Side[] = []
+    this.upstream = new ReplicaUpstream(replica)
+    const sides: GroupSocket[] = []
     this.sides = sides
     try {
       for (const at of groups)
-        sides.push({ socket: openGroup(link, at, ANSWER_BYTES), at, group: mappedAddress(at.host)! })
+        sides.push({ socket: openGroup(link, at, MAX_RESPONSE_BYTES), at, group: mappedAddress(at.host)! })
     } catch (error) {
       this.close()
       throw error
     }
-    this.sockets = [...sides.map(({ socket }) => socket), this.way.socket]
+    this.sockets = [...sides.map(({ socket }) => socket), this.upstream.socket]
   }
 
-  /** Takes what is there, up to a bound. Throws when the link has gone. */
+  /** Processes a bounded number of pending datagrams. Throws if the link is gone. */
   turn(): void {
     for (const side of this.sides)
-      for (let b = 0; b < BATCHES_MOST; b++) {
+      for (let b = 0; b < MAX_BATCHES; b++) {
         const n = side.socket.receive()
         if (n > 0) this.takeAll(side, n)
         if (n < side.socket.inbox.slots) break
       }
-    const { socket } = this.way
-    for (let b = 0; b < BATCHES_MOST; b++) {
+    const { socket } = this.upstream
+    for (let b = 0; b < MAX_BATCHES; b++) {
       const n = socket.receive()
-      if (n > 0) this.takeAnswers(n)
+      if (n > 0) this.onResponses(n)
       if (n < socket.inbox.slots) break
     }
   }
 
-  private takeAll(side: Side, n: number): void {
+  private takeAll(side: GroupSocket, n: number): void {
     const { counts, clocks } = this.parts
     counts.received += n
     clocks.read()
@@ -104,7 +104,7 @@ export class Relay {
       else if (age < 0) counts.undated++
       else this.take(side, i, clocks.monotonicMs - age)
     }
-    counts.sendErrors += this.way.send()
+    counts.sendErrors += this.upstream.send()
   }
 
   private readClient({ inbox, family }: BatchSocket, i: number): void {
@@ -117,59 +117,69 @@ export class Relay {
     words[3] = v4 ? inbox.from[at + 1]! : inbox.from[at + 5]!
   }
 
-  private take(side: Side, i: number, arrivedMs: number): void {
+  private take(side: GroupSocket, i: number, arrivedMs: number): void {
     const { counts, presence } = this.parts
     const { inbox } = side.socket
     const at = i * inbox.strideWords * 4
     const length = inbox.lengths[i * 16 + 14]!
     const kind = kindOf(inbox.bytes, at, length)
-    if (kind === QUESTION) this.takeQuestion(side, i, length, arrivedMs)
+    if (kind === QUESTION) this.onQuery(side, i, length, arrivedMs)
     else if (kind === NEIGHBOUR) {
       if (presence.take(inbox.bytes.slice(at, at + length), arrivedMs)) this.parts.unknown(this)
     } else if (!looksLikeRequest(inbox, i)) counts.malformed++
     else {
       const port = portAt(inbox.from, i * ADDRESS_WORDS)
-      this.way.hand(this.client, port, side.group, side.at.port, arrivedMs, inbox.bytes, at, length)
+      this.upstream.hand(this.client, port, side.group, side.at.port, arrivedMs, inbox.bytes, at, length)
       counts.handed++
     }
   }
 
   /**
-   * Who answers a question for trackers is settled as for any request: the replica is asked to connect the
-   * same client. Only the leader does, and once, and while there is none the question waits there.
+   * Handles a discovery query by sending the replica a connect request on the client's behalf. Only the
+   * leader responds to it, so exactly one sidecar answers the query. Without a leader, the request waits in
+   * the replica.
    */
-  private takeQuestion(side: Side, i: number, length: number, arrivedMs: number): void {
+  private onQuery(side: GroupSocket, i: number, length: number, arrivedMs: number): void {
     const { counts } = this.parts
     const { inbox } = side.socket
     const words = this.clientWords
     counts.questions++
     if (length < QUESTION_BYTES) counts.malformed++
-    else if (!this.allowance.take(words[0]!, words[1]!, words[2]!, words[3]!, arrivedMs))
+    else if (!this.queryLimit.take(words[0]!, words[1]!, words[2]!, words[3]!, arrivedMs))
       counts.questionsRefused++
     else {
       const at = i * inbox.strideWords * 4 + HEAD_BYTES
       for (let t = 0; t < 4; t++) this.connect[12 + t] = inbox.bytes[at + t]!
       const port = portAt(inbox.from, i * ADDRESS_WORDS)
-      this.way.hand(this.client, port, side.group, MAY_ANSWER, arrivedMs, this.connect, 0, CONNECT_BYTES)
+      this.upstream.hand(
+        this.client,
+        port,
+        side.group,
+        DISCOVERY_MARKER_PORT,
+        arrivedMs,
+        this.connect,
+        0,
+        CONNECT_BYTES,
+      )
     }
   }
 
-  private takeAnswers(n: number): void {
+  private onResponses(n: number): void {
     const { counts, clocks, heard } = this.parts
-    const { header, socket } = this.way
+    const { header, socket } = this.upstream
     const { inbox } = socket
     clocks.read()
     for (let i = 0; i < n; i++) {
       const silent = this.silent
-      const head = this.way.read(i, clocks.monotonicMs)
+      const head = this.upstream.read(i, clocks.monotonicMs)
       const at = i * inbox.strideWords * 4
       const length = inbox.lengths[i * 16 + 14]!
       if (head === 0) counts.notOfReplica++
       else if (silent) heard()
       if (head === 0 || !header.toGroup) continue
-      if (header.destinationPort === MAY_ANSWER) this.tell(inbox.bytes, at + head)
+      if (header.destinationPort === DISCOVERY_MARKER_PORT) this.sendDiscovery(inbox.bytes, at + head)
       else {
-        this.answer(inbox.bytes, at + head, length - head)
+        this.reply(inbox.bytes, at + head, length - head)
         counts.answered++
       }
     }
@@ -177,18 +187,21 @@ export class Relay {
       if (group.outbox.count > 0) counts.sendErrors += group.outbox.count - group.send()
   }
 
-  /** The replica has connected who asked for trackers: `bytes[at]` is that answer, with his transaction. */
-  private tell(bytes: Uint8Array, at: number): void {
+  /**
+   * Sends the discovery response after the replica accepted the connect. The connect response at `bytes[at]`
+   * holds the query's transaction ID.
+   */
+  private sendDiscovery(bytes: Uint8Array, at: number): void {
     const { presence, clocks, counts } = this.parts
     const found = presence.discovered(!isMapped(this.header.addresses, 0), clocks.monotonicMs)
     if (found === null || bytes[at + 3] !== CONNECT) return
     for (let t = 0; t < 4; t++) found[HEAD_BYTES + t] = bytes[at + 4 + t]!
-    this.answer(found, 0, found.length)
+    this.reply(found, 0, found.length)
     counts.discovered++
   }
 
-  /** To the client that the header names. */
-  private answer(bytes: Uint8Array, from: number, length: number): void {
+  /** Queues a datagram for the client named in the current header. */
+  private reply(bytes: Uint8Array, from: number, length: number): void {
     const { words, clientPort, addresses } = this.header
     const v4 = isMapped(addresses, 0)
     const socket = this.socketOf(v4 ? 4 : 6)
@@ -197,7 +210,7 @@ export class Relay {
     if (outbox.count === outbox.slots) this.parts.counts.sendErrors += outbox.count - socket.send()
     const o = outbox.count++
     const to = o * ADDRESS_WORDS
-    // A family and a port in network order, as the kernel has them.
+    // Address family and big-endian port, laid out as in a sockaddr.
     outbox.to[to] = (v4 ? AF_INET : AF_INET6) | ((clientPort >>> 8) << 16) | ((clientPort & 0xff) << 24)
     if (v4) outbox.to[to + 1] = words[3]!
     else {
@@ -209,8 +222,8 @@ export class Relay {
     outbox.lengths[o * 4 + 2] = length
   }
 
-  private get header(): Way['header'] {
-    return this.way.header
+  private get header(): ReplicaUpstream['header'] {
+    return this.upstream.header
   }
 
   private socketOf(family: 4 | 6): BatchSocket | null {
@@ -218,11 +231,11 @@ export class Relay {
     return null
   }
 
-  /** Tells the other sidecars where this replica is, and asks it for a sign of life. */
+  /** Announces this replica to the other sidecars and probes the replica. */
   speak(): void {
     const { clocks, presence, counts } = this.parts
     clocks.read()
-    this.way.probe(clocks.monotonicMs)
+    this.upstream.probe(clocks.monotonicMs)
     for (const { socket, at } of this.sides) {
       const word = presence.word(clocks.monotonicMs)
       if (word === null) return
@@ -235,9 +248,9 @@ export class Relay {
     }
   }
 
-  /** Has the replica's port not answered for a while, or never? */
+  /** True if the replica's proxy port has not responded recently. */
   get silent(): boolean {
-    return this.way.isSilent(this.parts.clocks.monotonicMs)
+    return this.upstream.isSilent(this.parts.clocks.monotonicMs)
   }
 
   get neighbours(): number {
@@ -250,7 +263,7 @@ export class Relay {
 
   close(): void {
     for (const { socket } of this.sides) socket.close()
-    this.way.socket.close()
+    this.upstream.socket.close()
   }
 }
 

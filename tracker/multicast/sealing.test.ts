@@ -1,5 +1,4 @@
-// What sidecars tell each other: read by those of the cluster, under each key that is valid, and by nobody
-// else.
+// Tests that sidecar announcements can be decrypted with any valid key of the cluster and with no other key.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,7 +6,7 @@ import { decodeNeighbour, encodeNeighbour, type Said } from '@skep/wire/neighbou
 import { sealingKey } from './sealing.ts'
 
 const CLUSTER = 'c1'.repeat(16)
-const SAID: Said = {
+const MESSAGE: Said = {
   neighbour: { name: 'r1', addresses: ['192.0.2.1', '2001:db8::1'], udpPort: 6969, httpPort: 8168 },
   session: '0123456789abcdef',
   counter: 7,
@@ -19,16 +18,16 @@ const [OLD, NEW, OTHER] = ['a', 'b', 'c'].map((letter) => sealingKey(letter.repe
   ReturnType<typeof sealingKey>,
 ]
 
-test('every valid key opens, so that one can replace another; no other does', () => {
-  const bytes = encodeNeighbour(CLUSTER, OLD, SAID)
-  assert.deepEqual(decodeNeighbour(bytes, CLUSTER, [NEW, OLD]), { kind: 'said', said: SAID })
+test('any valid key decrypts an announcement, and other keys and clusters do not', () => {
+  const bytes = encodeNeighbour(CLUSTER, OLD, MESSAGE)
+  assert.deepEqual(decodeNeighbour(bytes, CLUSTER, [NEW, OLD]), { kind: 'said', said: MESSAGE })
   assert.deepEqual(decodeNeighbour(bytes, CLUSTER, [NEW, OTHER]), { kind: 'sealed' })
   assert.deepEqual(decodeNeighbour(bytes, 'c2'.repeat(16), [OLD]), { kind: 'stranger', cluster: CLUSTER })
   assert.equal(Buffer.from(bytes).includes('192.0.2.1'), false)
 })
 
-test('one bit that is otherwise, anywhere, and nothing of it counts', () => {
-  const bytes = encodeNeighbour(CLUSTER, OLD, SAID)
+test('any flipped bit or truncation is rejected', () => {
+  const bytes = encodeNeighbour(CLUSTER, OLD, MESSAGE)
   for (let bit = 0; bit < bytes.length * 8; bit++) {
     const damaged = Uint8Array.from(bytes)
     damaged[bit >> 3]! ^= 1 << (bit & 7)

@@ -1,5 +1,5 @@
-// The key by which sidecars know each other: made from the network key, for nothing else. AES-256-GCM; a
-// nonce is a random session of 64 bits and a counter of 32, so none comes twice. Refuses: to show keys.
+// Derives from the network key a dedicated AES-256-GCM key for sidecar announcements. A nonce is a random
+// 64-bit session ID and a 32-bit counter, so nonces do not repeat.
 
 import { createCipheriv, createDecipheriv, hkdfSync } from 'node:crypto'
 import type { SealingKey } from '@skep/wire/neighbour.ts'

@@ -1,6 +1,6 @@
-// The sidecar as a whole: waits for key, replica and links in any order and however long it takes, joins the
-// groups once the replica has let it in, and leaves them when it is refused. Refuses: to end because
-// something is not there yet; /readyz says what it waits for.
+// The multicast sidecar. It waits indefinitely for the network key, the replica and the network links, in any
+// order, and /readyz reports what is missing. It joins the groups once it has authenticated to the replica,
+// and leaves them if it is rejected.
 
 import type { Server } from 'node:http'
 import type { Logger } from '@skep/cli/log.ts'
@@ -19,13 +19,13 @@ import { Pump } from './pump.ts'
 import { Relay } from './relay.ts'
 import { sealingKey } from './sealing.ts'
 import { Clocks } from './sockets.ts'
-import { Turnstile } from './turnstile.ts'
+import { SidecarLock } from './turnstile.ts'
 
-/** Between two words to the replica and the other sidecars, milliseconds. */
-const SPEAK_MS = 2000
-/** Between two looks at the key's file, milliseconds. */
+/** Interval between replica probes and neighbor announcements. */
+const HEARTBEAT_MS = 2000
+/** Polling interval for the key file. */
 const KEYS_MS = 2000
-/** A sidecar that is not known to others speaks again after this, milliseconds. */
+/** Delay before an extra announcement when another sidecar does not know this one. */
 const SOON_MS = 100
 
 export class Sidecar {
@@ -36,7 +36,7 @@ export class Sidecar {
   private readonly keys: WatchedKeys
   private sealing: readonly SealingKey[] = []
   private readonly replica: ReplicaFacts
-  private readonly turnstile: Turnstile
+  private readonly lock: SidecarLock
   private readonly pump: Pump
   private readonly advertising = new Advertising(this.counts)
   private readonly bridge: Bridge
@@ -45,11 +45,11 @@ export class Sidecar {
   private soon: NodeJS.Timeout | undefined
   private links: readonly Link[] = []
   private relays: readonly Relay[] = []
-  /** Why a link could not be joined, by its name. */
-  private readonly faults = new Map<string, string>()
-  private said = ''
-  private noticed = ''
-  private strangerTold = false
+  /** Errors from joining the groups, by link name. */
+  private readonly linkErrors = new Map<string, string>()
+  private lastLogged = ''
+  private lastError = ''
+  private foreignClusterLogged = false
   private server: Server | null = null
 
   constructor(config: MulticastConfig, log: Logger) {
@@ -61,7 +61,7 @@ export class Sidecar {
       this.sealing = keys.map(sealingKey)
     })
     this.bridge = new Bridge({ replica: config.replica, clocks: this.clocks, counts: this.counts })
-    this.turnstile = new Turnstile(config.replica)
+    this.lock = new SidecarLock(config.replica)
     this.pump = new Pump((relay, error) => this.lost(relay, error))
     this.replica = new ReplicaFacts(
       config.control,
@@ -72,12 +72,12 @@ export class Sidecar {
       this.links = links
       this.join()
     })
-    this.speaking = setInterval(() => this.speak(), SPEAK_MS)
-    void this.turnstile.try()
+    this.speaking = setInterval(() => this.speak(), HEARTBEAT_MS)
+    void this.lock.try()
     void this.keys.look().then(() => this.replica.run())
   }
 
-  /** Rejects when the port of probes is taken. */
+  /** Starts the probe and metrics server. Rejects if its port is in use. */
   async listen(): Promise<void> {
     const metrics = multicastMetrics(() => ({
       counts: this.counts,
@@ -103,32 +103,32 @@ export class Sidecar {
     this.server?.closeAllConnections()
     this.bridge.stop()
     await Promise.all([this.pump.stop(), this.advertising.stop()])
-    this.turnstile.leave()
+    this.lock.leave()
   }
 
-  /** Why requests to the group do not reach the replica; '' : they do. */
+  /** Returns why multicast requests do not reach the replica, or '' if they do. */
   fault(): string {
     if (this.keys.fault !== '')
       return `${this.keys.fault}; name the replica's folder by --data-dir, or its key by --network-key-file`
     if (this.replica.facts === null) return this.replica.fault
-    if (!this.turnstile.passed) return 'another sidecar on this machine serves the replica'
+    if (!this.lock.passed) return 'another sidecar on this machine serves the replica'
     if (this.links.length === 0) {
       const { interfaces } = this.config
       return interfaces.length === 0
         ? 'there is no default route that would name an interface: --interface does'
         : `no interface is up of those that --interface names: ${interfaces.join(', ')}`
     }
-    if (this.relays.length === 0) return [...this.faults.values()].join('; ')
+    if (this.relays.length === 0) return [...this.linkErrors.values()].join('; ')
     this.clocks.read()
     if (this.relays.every(({ silent }) => silent))
       return `nothing answers at --replica: the replica's --proxied-udp-port is another one, or closed`
     return ''
   }
 
-  /** Joins the groups on the links that are there: anew where an address has changed. */
+  /** Joins the groups on all current links, and rejoins on links whose addresses changed. */
   private join(): void {
-    this.faults.clear()
-    const facts = this.turnstile.passed ? this.replica.facts : null
+    this.linkErrors.clear()
+    const facts = this.lock.passed ? this.replica.facts : null
     const links = facts === null ? [] : this.links
     const before = this.relays
     this.relays = links.flatMap((link) => {
@@ -137,7 +137,7 @@ export class Sidecar {
       try {
         return [this.open(link)]
       } catch (error) {
-        this.faults.set(link.name, (error as Error).message)
+        this.linkErrors.set(link.name, (error as Error).message)
         return []
       }
     })
@@ -145,10 +145,10 @@ export class Sidecar {
     this.advertising.serve(links, facts)
     this.bridge.serve(links, facts)
     for (const relay of this.relays) if (!before.includes(relay)) relay.speak()
-    this.tell()
+    this.logState()
   }
 
-  /** Throws SocketError. */
+  /** Opens a relay for a link. Throws `SocketError`. */
   private open(link: Link): Relay {
     const { config, counts, clocks } = this
     const presence = new Presence({
@@ -156,12 +156,12 @@ export class Sidecar {
       counts,
       facts: () => this.replica.facts,
       keys: () => this.sealing,
-      stranger: (cluster) => this.tellStranger(cluster),
+      stranger: (cluster) => this.warnForeignCluster(cluster),
     })
     return new Relay({
       ...{ link, counts, clocks, presence, replica: config.replica },
       groups: groupsOn(link, config),
-      heard: () => this.tell(),
+      heard: () => this.logState(),
       unknown: () => {
         this.soon ??= setTimeout(() => {
           this.soon = undefined
@@ -177,31 +177,34 @@ export class Sidecar {
   }
 
   private speak(): void {
-    if (!this.turnstile.passed) void this.turnstile.try()
-    // What failed may have passed: an address that was not there yet, a link that was lost.
+    if (!this.lock.passed) void this.lock.try()
+    // Retry links that failed. An address may have appeared, or a lost link may be back.
     if (this.relays.length < this.links.length && this.replica.facts !== null) this.join()
     for (const relay of this.relays) relay.speak()
     this.counts.socketDrops = this.relays.reduce((sum, relay) => sum + relay.drops, 0)
-    this.tell()
+    this.logState()
   }
 
-  /** One line whenever it is otherwise than before; what passes within seconds needs none. */
-  private tell(): void {
+  /** Logs state changes. An error is logged only if it is seen twice in a row. */
+  private logState(): void {
     const fault = this.fault()
     const where = this.relays.map(({ link }) => link.name)
     const now = fault === '' ? `serves ${where.join(', ')}` : fault
-    const passing = fault !== '' && fault !== this.noticed
-    this.noticed = fault
-    if (now === this.said || passing) return
-    this.said = now
+    const transient = fault !== '' && fault !== this.lastError
+    this.lastError = fault
+    if (now === this.lastLogged || transient) return
+    this.lastLogged = now
     if (fault === '') this.log.info({ interfaces: where }, 'in the group: requests go to the replica')
     else this.log.warn(`waits: ${fault}`)
   }
 
-  /** Once: it is a stranger's word, and he may have many. */
-  private tellStranger(cluster: string): void {
-    if (this.strangerTold) return
-    this.strangerTold = true
+  /**
+   * Warns about another cluster on the group, but only once, because the message is unauthenticated and could
+   * be sent repeatedly.
+   */
+  private warnForeignCluster(cluster: string): void {
+    if (this.foreignClusterLogged) return
+    this.foreignClusterLogged = true
     this.log.warn(
       { cluster },
       'another cluster uses this group: clients get an answer of each; --group and --group6 give one of them another',

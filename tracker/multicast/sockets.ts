@@ -1,7 +1,6 @@
-// The sidecar's sockets, made by system calls that node:dgram does not have: bound to one interface, so that
-// nothing comes from others or goes there; with the kernel's time of each arrival. Batches, as tracker/udp
-// has them. Linux 5.7 or newer (older ones want a right for SO_BINDTODEVICE). Refuses: to send anything
-// farther than this link.
+// Creates the sidecar's sockets with system calls, for features that node:dgram lacks: binding to one
+// interface, kernel receive timestamps, and batched I/O as in tracker/udp. Requires Linux 5.7 or newer,
+// because older kernels need a capability for SO_BINDTODEVICE.
 
 import type { Endpoint } from '@skep/cli/values.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
@@ -31,18 +30,18 @@ const IPV6_JOIN_GROUP = 20
 const IPV6_V6ONLY = 26
 const IPV6_MULTICAST_ALL = 29
 
-/** Asked for each socket, bytes. */
+/** Requested receive buffer size for each socket. */
 const BUFFER_BYTES = 1 << 20
-/** Datagrams a system call. */
+/** Datagrams per system call. */
 export const BATCH = 32
 
 const { words: scratch, address: scratchAddress } = pin()
 const scratchBytes = new Uint8Array(scratch.buffer)
 
-/** A socket could not be opened; the message says which step failed, and why. */
+/** A socket could not be opened. The message names the failed step and the errno. */
 export class SocketError extends Error {}
 
-class Opening {
+class SocketBuilder {
   readonly fd: number
   readonly what: string
 
@@ -52,7 +51,7 @@ class Opening {
     if (this.fd < 0) this.fail('socket')
   }
 
-  /** An option of `words`, or of one number. */
+  /** Sets a socket option whose value is one or more 32-bit words. */
   set(level: number, option: number, name: string, ...words: readonly number[]): void {
     scratch.set(words)
     if (setsockopt(this.fd, level, option, scratchAddress, words.length * 4) !== 0) this.fail(name)
@@ -64,7 +63,7 @@ class Opening {
     if (setsockopt(this.fd, level, option, scratchAddress, bytes.length) !== 0) this.fail(name)
   }
 
-  /** Its port then. */
+  /** Binds the socket and returns its port. */
   bind(family: 4 | 6, { host, port }: Endpoint): number {
     scratch.fill(0, 0, ADDRESS_WORDS)
     putEndpoint(scratch, 0, { host, port })
@@ -82,7 +81,7 @@ class Opening {
   }
 }
 
-/** Writes an address slot (udp/slots.ts); 8 words from `at`. */
+/** Writes an address slot (udp/slots.ts) of 8 words at `at`. */
 export function putEndpoint(words: Int32Array, at: number, { host, port }: Endpoint, scope = 0): void {
   const raw4 = parseIPv4(host)
   const bytes = new Uint8Array(words.buffer, words.byteOffset + at * 4, ADDRESS_WORDS * 4)
@@ -93,7 +92,7 @@ export function putEndpoint(words: Int32Array, at: number, { host, port }: Endpo
   if (raw4 === null) words[at + 6] = scope
 }
 
-/** A socket in the group, on one link; each datagram that it receives has its time of arrival. */
+/** Opens a batch socket that has joined a group on one link, with receive timestamps and a TTL of 1. */
 export function openGroup(link: Link, group: Endpoint, answerBytes: number): BatchSocket {
   const fd = openGroupFile(link, group, 1)
   const family = group.host.includes(':') ? 6 : 4
@@ -101,55 +100,61 @@ export function openGroup(link: Link, group: Endpoint, answerBytes: number): Bat
   return new BatchSocket(fd, family, group.port, { received: true, sent: false }, boxes)
 }
 
-/** The same as a bare file descriptor; what it sends passes `hops` links at most, the first one counted. */
+/**
+ * Opens a socket that has joined a group on one link, and returns its file descriptor. `hops` is the TTL of
+ * outgoing datagrams.
+ */
 export function openGroupFile(link: Link, group: Endpoint, hops: number): number {
   const family = group.host.includes(':') ? 6 : 4
-  const opening = new Opening(family, `group ${group.host} on ${link.name}`)
-  // Others on this machine may be in the group, too: each gets every datagram.
-  opening.set(SOL_SOCKET, SO_REUSEADDR, 'SO_REUSEADDR', 1)
-  opening.setText(SOL_SOCKET, SO_BINDTODEVICE, 'SO_BINDTODEVICE', link.name)
-  opening.set(SOL_SOCKET, SO_TIMESTAMPNS, 'SO_TIMESTAMPNS', 1)
-  opening.set(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
+  const builder = new SocketBuilder(family, `group ${group.host} on ${link.name}`)
+  // Other processes on this machine may join the group too. Each gets every datagram.
+  builder.set(SOL_SOCKET, SO_REUSEADDR, 'SO_REUSEADDR', 1)
+  builder.setText(SOL_SOCKET, SO_BINDTODEVICE, 'SO_BINDTODEVICE', link.name)
+  builder.set(SOL_SOCKET, SO_TIMESTAMPNS, 'SO_TIMESTAMPNS', 1)
+  builder.set(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
   if (family === 4) {
     // struct ip_mreqn: group, address, interface.
     const address = new Int32Array(parseIPv4(group.host)!.buffer)[0]!
-    opening.set(IPPROTO_IP, IP_MULTICAST_ALL, 'IP_MULTICAST_ALL', 0)
-    opening.set(IPPROTO_IP, IP_TTL, 'IP_TTL', hops)
-    opening.set(IPPROTO_IP, IP_MULTICAST_TTL, 'IP_MULTICAST_TTL', hops)
-    opening.set(IPPROTO_IP, IP_MULTICAST_IF, 'IP_MULTICAST_IF', 0, 0, link.index)
-    opening.set(IPPROTO_IP, IP_ADD_MEMBERSHIP, 'IP_ADD_MEMBERSHIP', address, 0, link.index)
+    builder.set(IPPROTO_IP, IP_MULTICAST_ALL, 'IP_MULTICAST_ALL', 0)
+    builder.set(IPPROTO_IP, IP_TTL, 'IP_TTL', hops)
+    builder.set(IPPROTO_IP, IP_MULTICAST_TTL, 'IP_MULTICAST_TTL', hops)
+    builder.set(IPPROTO_IP, IP_MULTICAST_IF, 'IP_MULTICAST_IF', 0, 0, link.index)
+    builder.set(IPPROTO_IP, IP_ADD_MEMBERSHIP, 'IP_ADD_MEMBERSHIP', address, 0, link.index)
   } else {
     // struct ipv6_mreq: group, interface.
     const address = new Int32Array(parseIPv6(group.host)!.buffer)
-    opening.set(IPPROTO_IPV6, IPV6_V6ONLY, 'IPV6_V6ONLY', 1)
-    opening.set(IPPROTO_IPV6, IPV6_MULTICAST_ALL, 'IPV6_MULTICAST_ALL', 0)
-    opening.set(IPPROTO_IPV6, IPV6_UNICAST_HOPS, 'IPV6_UNICAST_HOPS', hops)
-    opening.set(IPPROTO_IPV6, IPV6_MULTICAST_HOPS, 'IPV6_MULTICAST_HOPS', hops)
-    opening.set(IPPROTO_IPV6, IPV6_MULTICAST_IF, 'IPV6_MULTICAST_IF', link.index)
-    opening.set(IPPROTO_IPV6, IPV6_JOIN_GROUP, 'IPV6_JOIN_GROUP', ...address, link.index)
+    builder.set(IPPROTO_IPV6, IPV6_V6ONLY, 'IPV6_V6ONLY', 1)
+    builder.set(IPPROTO_IPV6, IPV6_MULTICAST_ALL, 'IPV6_MULTICAST_ALL', 0)
+    builder.set(IPPROTO_IPV6, IPV6_UNICAST_HOPS, 'IPV6_UNICAST_HOPS', hops)
+    builder.set(IPPROTO_IPV6, IPV6_MULTICAST_HOPS, 'IPV6_MULTICAST_HOPS', hops)
+    builder.set(IPPROTO_IPV6, IPV6_MULTICAST_IF, 'IPV6_MULTICAST_IF', link.index)
+    builder.set(IPPROTO_IPV6, IPV6_JOIN_GROUP, 'IPV6_JOIN_GROUP', ...address, link.index)
   }
-  opening.bind(family, group)
-  return opening.fd
+  builder.bind(family, group)
+  return builder.fd
 }
 
-/** A socket to the replica's port for proxies: what it sends all goes there. */
+/** Opens a socket whose outgoing datagrams all go to the replica's proxy port. */
 export function openToReplica(replica: Endpoint, requestBytes: number, receiveBytes: number): BatchSocket {
   const family = replica.host.includes(':') ? 6 : 4
-  const opening = new Opening(family, 'socket to the replica')
-  opening.set(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
-  const port = opening.bind(family, { host: family === 4 ? '0.0.0.0' : '::', port: 0 })
+  const builder = new SocketBuilder(family, 'socket to the replica')
+  builder.set(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
+  const port = builder.bind(family, { host: family === 4 ? '0.0.0.0' : '::', port: 0 })
   const boxes = { batch: BATCH, answerBytes: requestBytes, receiveBytes }
-  const made = new BatchSocket(opening.fd, family, port, { received: false, sent: false }, boxes)
+  const made = new BatchSocket(builder.fd, family, port, { received: false, sent: false }, boxes)
   for (let o = 0; o < BATCH; o++) putEndpoint(made.outbox.to, o * ADDRESS_WORDS, replica)
   return made
 }
 
-/** Words 0-3: a struct timespec of each clock. */
+/** Scratch memory for one struct timespec (four 32-bit words) per clock. */
 const clocks = pin()
 const CLOCK_REALTIME = 0
 const CLOCK_MONOTONIC = 1
 
-/** The two clocks now, milliseconds: stamps of arrivals are in real time, a replica counts in the other. */
+/**
+ * Reads the real-time and monotonic clocks in milliseconds. Receive timestamps use the former, and the
+ * replica uses the latter.
+ */
 export class Clocks {
   realMs = 0
   monotonicMs = 0
@@ -163,10 +168,10 @@ export class Clocks {
   }
 }
 
-/** 64-bit seconds: the upper half is not 0 from 2106 on. */
+/** Reads a 64-bit seconds value. Its upper half is nonzero from 2106 on. */
 const secondsAt = (words: Int32Array, at: number): number => (words[at]! >>> 0) + words[at + 1]! * 2 ** 32
 
-/** How long ago datagram i arrived, milliseconds by the real clock. */
+/** Returns the milliseconds since datagram `i` arrived, by the real-time clock. */
 export function ageMs({ inbox }: BatchSocket, i: number, { realMs }: Clocks): number {
   const at = i * inbox.controlWords + 4
   return realMs - (secondsAt(inbox.control, at) * 1000 + inbox.control[at + 2]! / 1e6)

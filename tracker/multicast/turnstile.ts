@@ -1,22 +1,21 @@
-// One sidecar for a replica: two would hand it every request twice, and it would answer both. Whoever comes
-// second on a machine waits, and takes over when the first has gone. A name that the kernel keeps for a
-// process (an abstract socket, unix(7)) says who is first: it ends with the process, however that ends.
-// Refuses: to tell apart replicas by anything but the port that takes their requests.
+// Single-instance lock that allows one sidecar per replica. Two sidecars would forward every request twice,
+// so the second waits and takes over when the first exits. The lock is an abstract Unix socket (see unix(7))
+// named after the replica's proxy address, which the kernel releases however the process ends.
 
 import { createServer, type Server } from 'node:net'
 import { type Endpoint, endpointText } from '@skep/cli/values.ts'
 
-export class Turnstile {
+export class SidecarLock {
   private readonly path: string
   private server: Server | null = null
-  /** This process is the one. */
+  /** True if this process holds the lock. */
   passed = false
 
   constructor(replica: Endpoint) {
     this.path = `\0skep multicast ${endpointText(replica)}`
   }
 
-  /** Tries again, where it has not passed yet; resolves to `passed`. */
+  /** Tries to acquire the lock if it is not held yet. Resolves with whether it is held. */
   async try(): Promise<boolean> {
     if (this.server !== null) return this.passed
     const server = createServer((socket) => socket.destroy())

@@ -1,6 +1,6 @@
-// The way to the replica beside this process and back: its port for proxies (tracker/udp/proxied.ts). Each
-// datagram goes there with a PROXY v2 header that says who sent it, to whom and when; the SPP header of what
-// comes back says the same again, so nothing is kept here meanwhile. Refuses: answers from anybody else.
+// The sidecar's connection to the local replica's proxy port (tracker/udp/proxied.ts). Each request gets a
+// PROXY v2 header with its source, destination and arrival time. The SPP header of the response repeats the
+// addresses, so no state is kept here. Datagrams from any other sender are ignored.
 
 import type { Endpoint } from '@skep/cli/values.ts'
 import {
@@ -16,26 +16,29 @@ import type { BatchSocket } from '../udp/mmsg.ts'
 import { ADDRESS_WORDS, AF_INET, RECEIVE_BYTES } from '../udp/slots.ts'
 import { openToReplica, putEndpoint } from './sockets.ts'
 
-/** Largest answer: that of a replica with its largest --udp-answer-bytes. */
-export const ANSWER_BYTES = 1472
-/** Longer than between two `probe`, milliseconds. */
+/** Maximum response size, which is the upper limit of `--udp-answer-bytes`. */
+export const MAX_RESPONSE_BYTES = 1472
+/** The replica counts as silent after this long. It must exceed the probe interval. */
 const SILENT_MS = 5000
 const PROBE = encodeRequest({ kind: 'connect', transactionId: 0 })
 const LOOPBACK = mappedAddress('127.0.0.1')!
 
-export class Way {
+export class ReplicaUpstream {
   readonly socket: BatchSocket
-  /** Of the answer that was read last. */
+  /** Header of the last response that was read. */
   readonly header = new ProxyHeader()
   private readonly from = new Int32Array(ADDRESS_WORDS)
   private heardMs = Number.NEGATIVE_INFINITY
 
   constructor(replica: Endpoint) {
     putEndpoint(this.from, 0, replica)
-    this.socket = openToReplica(replica, RECEIVE_BYTES + PROXY_V2_MOST_BYTES, ANSWER_BYTES + SPP_BYTES)
+    this.socket = openToReplica(replica, RECEIVE_BYTES + PROXY_V2_MOST_BYTES, MAX_RESPONSE_BYTES + SPP_BYTES)
   }
 
-  /** Addresses have 16 bytes. What is handed leaves with `send`, or when there are many. */
+  /**
+   * Queues a request for the replica. Addresses are 16 bytes. The queue is flushed by `send` or when it is
+   * full.
+   */
   hand(
     client: Uint8Array,
     clientPort: number,
@@ -55,19 +58,20 @@ export class Way {
     outbox.lengths[o * 4 + 2] = head + length
   }
 
-  /** How many could not be sent. */
+  /** Flushes the queue and returns the number of datagrams that could not be sent. */
   send(): number {
     const n = this.socket.outbox.count
     return n === 0 ? 0 : n - this.socket.send()
   }
 
   /**
-   * Reads the header of answer i of the inbox. Bytes of it; 0: it is no answer of the replica.
+   * Parses the header of inbox datagram `i`. Returns the header's length, or 0 if the datagram is not a
+   * response from the replica.
    */
   read(i: number, nowMs: number): number {
     const { inbox } = this.socket
     const f = i * ADDRESS_WORDS
-    // An IPv4 slot has two words; the others may hold anything.
+    // An IPv4 address uses two words of the slot. The rest is undefined.
     const words = (inbox.from[f]! & 0xffff) === AF_INET ? 2 : 6
     for (let w = 0; w < words; w++) if (inbox.from[f + w] !== this.from[w]) return 0
     const head = this.header.read(inbox.bytes, i * inbox.strideWords * 4, inbox.lengths[i * 16 + 14]!)
@@ -76,13 +80,13 @@ export class Way {
     return head
   }
 
-  /** Asks for a sign of life: a connect that was sent to no group is answered by any replica at any time. */
+  /** Sends a liveness probe. Any replica answers a connect request that was not addressed to a group. */
   probe(nowMs: number): void {
     this.hand(LOOPBACK, 1, LOOPBACK, 1, nowMs, PROBE, 0, CONNECT_BYTES)
     this.send()
   }
 
-  /** Has the replica not answered for a while, or never? */
+  /** True if the replica has not responded recently. */
   isSilent(nowMs: number): boolean {
     return nowMs - this.heardMs > SILENT_MS
   }

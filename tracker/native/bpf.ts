@@ -1,5 +1,5 @@
-// bpf(2): maps, programs and what ties a program to an interface, by their file descriptors.
-// Refuses: to know what a program does.
+// Thin wrappers for bpf(2): create and access maps, load programs and attach them to interfaces. All objects
+// are file descriptors.
 
 import { addressOf, errorName, pin, putAddress, syscall4 } from './libc.ts'
 
@@ -7,10 +7,10 @@ const SYS_BPF = process.arch === 'x64' ? 321 : 280
 const [MAP_CREATE, MAP_LOOKUP, MAP_UPDATE, MAP_DELETE, PROG_LOAD, LINK_CREATE] = [0, 1, 2, 3, 5, 28]
 const PROG_TYPE_XDP = 6
 const ATTACH_XDP = 37
-/** Of union bpf_attr, as far as we fill it. */
+/** Size of the part of `union bpf_attr` that is filled in. */
 const ATTRIBUTE_BYTES = 160
 const LOG_BYTES = 65_536
-/** A trie is only to be had with this flag. */
+/** BPF_F_NO_PREALLOC, which an LPM trie requires. */
 const NO_PREALLOC = 1
 
 export const HASH = 1
@@ -18,7 +18,7 @@ export const ARRAY = 2
 export const LPM_TRIE = 11
 export const XSKMAP = 17
 
-/** `code`: errno's name, such as EPERM; `step`: which call. */
+/** A failed bpf(2) call. `code` is the errno name, such as EPERM, and `step` names the operation. */
 export class BpfError extends Error {
   readonly code: string
   constructor(step: string, code: string, more = '') {
@@ -29,7 +29,7 @@ export class BpfError extends Error {
 
 const attributes = pin()
 
-/** `fill` writes the fields of union bpf_attr, by 32-bit words. */
+/** Calls bpf(2). `fill` writes the fields of `union bpf_attr` as 32-bit words. */
 function bpf(step: string, command: number, fill: (words: Int32Array) => void): number {
   const { words, address } = attributes
   words.fill(0, 0, ATTRIBUTE_BYTES / 4)
@@ -39,20 +39,20 @@ function bpf(step: string, command: number, fill: (words: Int32Array) => void): 
   return result
 }
 
-/** Returns its descriptor. */
-export const createMap = (type: number, keyBytes: number, valueBytes: number, most: number): number =>
+/** Creates a map and returns its file descriptor. */
+export const createMap = (type: number, keyBytes: number, valueBytes: number, maxEntries: number): number =>
   bpf('a map', MAP_CREATE, (words) =>
-    words.set([type, keyBytes, valueBytes, most, type === LPM_TRIE ? NO_PREALLOC : 0]),
+    words.set([type, keyBytes, valueBytes, maxEntries, type === LPM_TRIE ? NO_PREALLOC : 0]),
   )
 
 export const setEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
   entry(MAP_UPDATE, map, key, value)
 
-/** `value` is as long as those of the map. */
+/** Reads a map entry into `value`, which must have the map's value size. */
 export const readEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
   entry(MAP_LOOKUP, map, key, value)
 
-/** Key and value live until this returns. */
+/** The parameters keep the key and value alive during the system call. */
 function entry(command: number, map: number, key: ArrayBufferView, value: ArrayBufferView): void {
   bpf('an entry of a map', command, (words) => {
     words[0] = map
@@ -68,7 +68,7 @@ export function deleteEntry(map: number, key: ArrayBufferView): void {
   })
 }
 
-/** Instructions of 8 bytes. Returns the program's descriptor. */
+/** Loads an XDP program of 8-byte instructions and returns its file descriptor. */
 export function loadProgram(code: Uint8Array): number {
   const license = Buffer.from('Dual MIT/GPL\0')
   const log = Buffer.alloc(LOG_BYTES)
@@ -84,13 +84,14 @@ export function loadProgram(code: Uint8Array): number {
     })
   } catch (error) {
     if (!(error instanceof BpfError)) throw error
-    const said = log.toString('latin1').replace(/\0+$/, '').trim()
-    throw new BpfError('the program', error.code, said === '' ? '' : `:\n${said}`)
+    const verifierLog = log.toString('latin1').replace(/\0+$/, '').trim()
+    throw new BpfError('the program', error.code, verifierLog === '' ? '' : `:\n${verifierLog}`)
   }
 }
 
 /**
- * Runs the program for each frame of an interface until the descriptor returned is closed, by kill -9 too.
+ * Attaches a program to an interface. It stays attached until the returned descriptor is closed, which also
+ * happens if the process is killed.
  */
 export const attachXdp = (program: number, interfaceIndex: number, flags: number): number =>
   bpf('attaching the program', LINK_CREATE, (words) =>

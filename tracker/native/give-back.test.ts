@@ -1,4 +1,4 @@
-// Freed memory leaves the process, though something above it is in use.
+// Tests that freed memory is returned to the OS even if memory above it is in use.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,29 +8,29 @@ import { runInNewContext } from 'node:vm'
 
 const libc = await import('./libc.ts').catch(() => null)
 const skip = libc?.mallocTrim == null && 'needs the GNU C library'
-/** Small enough to lie among others, not in a mapping of its own. */
+/** Small enough for malloc to use the heap instead of a separate mapping. */
 const PIECE_BYTES = 32 * 1024
 const PIECES = 4096
-const LOOKS_MOST = 3000
+const MAX_POLLS = 3000
 
-test('what was freed between pieces in use goes back to the system', { skip }, async (t) => {
+test('returns memory freed between live allocations to the OS', { skip }, async (t) => {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
   const pieces = Array.from({ length: PIECES }, () => Buffer.allocUnsafeSlow(PIECE_BYTES).fill(1))
-  const wanted = process.memoryUsage.rss() - (PIECES * PIECE_BYTES) / 2
+  const targetRss = process.memoryUsage.rss() - (PIECES * PIECE_BYTES) / 2
   const kept = pieces.filter((_, i) => i % 64 === 0)
   pieces.length = 0
-  // The second collection waits until the first one has freed them.
+  // The second collection waits until the first has freed the buffers.
   collect()
   collect()
-  assert.ok(process.memoryUsage.rss() > wanted, 'the C library keeps it by itself')
-  t.after((await import('./give-back.ts')).giveBackMemory(1))
-  for (let i = 0; i < LOOKS_MOST && process.memoryUsage.rss() > wanted; i++) await setTimeout(10)
-  assert.ok(process.memoryUsage.rss() <= wanted)
+  assert.ok(process.memoryUsage.rss() > targetRss, 'the C library keeps it by itself')
+  t.after((await import('./give-back.ts')).startMemoryTrimming(1))
+  for (let i = 0; i < MAX_POLLS && process.memoryUsage.rss() > targetRss; i++) await setTimeout(10)
+  assert.ok(process.memoryUsage.rss() <= targetRss)
   assert.equal(kept.length, PIECES / 64)
 })
 
-test('pages of zeros go back to the system, and their neighbours stay', { skip }, async () => {
+test('releases zero-filled pages and preserves the adjacent bytes', { skip }, async () => {
   const { giveBackZeros } = await import('./give-back.ts')
   const bytes = new Uint8Array(new SharedArrayBuffer(64 << 20)).fill(1)
   const zeros = bytes.subarray(100, -100).fill(0)

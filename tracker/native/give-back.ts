@@ -1,29 +1,35 @@
-// Memory that was freed goes back to the system (malloc_trim(3)). The GNU C library keeps for good what lies
-// below something in use: what V8 needed to compile and LevelDB to merge, some 25 MB. Refuses: to hold up the
-// calling thread, and to look while the process does not grow. So do parts of a buffer that nobody needs.
+// Returns unused memory to the OS. glibc never releases free heap memory that lies below a live allocation,
+// such as the roughly 25 MB left by V8's compiler and LevelDB's compactions. This module calls malloc_trim(3)
+// asynchronously whenever the process has grown. It can also release zero-filled parts of a buffer.
 
 import { addressOf, madvise, mallocTrim } from './libc.ts'
 
-const LOOK_MS = 10_000
-/** Growth since the last time from which on it is worth it. */
-const GROWN_BYTES = 2 * 1024 * 1024
+const CHECK_INTERVAL_MS = 10_000
+/** Growth of the resident set since the last trim that triggers another one. */
+const TRIM_GROWTH_BYTES = 2 * 1024 * 1024
 
-/** Until the returned function is called. Does nothing with a C library that has no such call. */
-export function giveBackMemory(lookMs = LOOK_MS): () => void {
-  let leastBytes = 0
+/**
+ * Trims the heap periodically until the returned function is called. Does nothing if the C library lacks
+ * malloc_trim.
+ */
+export function startMemoryTrimming(intervalMs = CHECK_INTERVAL_MS): () => void {
+  let baselineBytes = 0
   const timer = setInterval(() => {
     const bytes = process.memoryUsage.rss()
-    if (bytes < leastBytes + GROWN_BYTES) leastBytes = Math.min(leastBytes, bytes)
-    else mallocTrim?.async(0, () => (leastBytes = process.memoryUsage.rss()))
-  }, lookMs).unref()
+    if (bytes < baselineBytes + TRIM_GROWTH_BYTES) baselineBytes = Math.min(baselineBytes, bytes)
+    else mallocTrim?.async(0, () => (baselineBytes = process.memoryUsage.rss()))
+  }, intervalMs).unref()
   return () => clearInterval(timer)
 }
 
 const MADV_DONTNEED = 4
-/** A multiple of every size of page. */
+/** A multiple of every supported page size. */
 const PAGE_BYTES = 64 * 1024
 
-/** The whole pages of `zeros`, which nobody writes meanwhile, take no memory any more and read as before. */
+/**
+ * Releases the physical memory of the whole pages in `zeros`, which must be zero-filled and not written
+ * concurrently. They still read as zeros.
+ */
 export function giveBackZeros(zeros: ArrayBufferView): void {
   const address = addressOf(zeros)
   const from = Math.ceil(address / PAGE_BYTES) * PAGE_BYTES

@@ -1,4 +1,5 @@
-// What is full moves into huge pages as it grows, unchanged and for no more memory.
+// Tests that filled memory is collapsed into huge pages as it grows, without changing its content or using
+// more memory.
 
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -16,15 +17,15 @@ const skip = !(able && settings().includes('[madvise]')) && 'needs Linux 6.1 wit
 const hugeMib = (): number =>
   Number(/AnonHugePages: +(\d+)/.exec(readFileSync('/proc/self/smaps_rollup', 'utf8'))![1]) / 1024
 
-test('what is filled moves into huge pages, and nothing beyond it', { skip }, async (t) => {
+test('collapses only the filled range into huge pages', { skip }, async (t) => {
   const bytes = new Uint8Array(new SharedArrayBuffer(64 * MIB))
   const before = hugeMib()
   const seen: number[] = []
   const done = Promise.withResolvers<void>()
-  // The timer of the looks keeps nothing alive.
+  // The polling timer is unref'd, so keep the process alive.
   const alive = setInterval(() => {}, 1000)
   t.after(() => clearInterval(alive))
-  // A look begins when the one before it has ended.
+  // Each call happens after the previous pass has finished.
   const filled = (): Uint8Array[] => {
     if (seen.push(hugeMib() - before) === 3) done.resolve()
     return [bytes.subarray(0, Math.min(seen.length, 2) * 16 * MIB).fill(7)]
@@ -37,14 +38,14 @@ test('what is filled moves into huge pages, and nothing beyond it', { skip }, as
   assert.deepEqual([bytes.lastIndexOf(7), bytes.indexOf(0)], [32 * MIB - 1, 32 * MIB])
 })
 
-/** Asked directly. */
+/** Calls MADV_COLLAPSE directly and returns true if the kernel refuses it. */
 async function isRefused(): Promise<boolean> {
   const { addressOf, madvise } = await import('./libc.ts')
   const bytes = new Uint8Array(4 * MIB).fill(1)
   return madvise(Math.ceil(addressOf(bytes) / (2 * MIB)) * 2 * MIB, 2 * MIB, 25) !== 0 && bytes[0] === 1
 }
 
-test('a machine that says never, or nothing, has no huge pages', { skip: native === null }, (t) => {
+test('reports no huge pages if the sysfs setting is never or missing', { skip: native === null }, (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-huge-'))
   t.after(() => rmSync(folder, { recursive: true }))
   assert.equal(native!.hugePageBytes(folder), 0)

@@ -1,6 +1,6 @@
-// Memory that is full moves into huge pages (MADV_COLLAPSE, madvise(2), Linux 6.1), so that a processor finds
-// the addresses of a large table sooner. Only what is in use already is moved: it takes no more memory.
-// Refuses: to hold up the calling thread, and to do it where the machine's owner has turned huge pages off.
+// Collapses filled memory into transparent huge pages (MADV_COLLAPSE, madvise(2), Linux 6.1) to reduce TLB
+// misses in large tables. Only memory that is already in use is collapsed, so usage does not grow. The calls
+// are asynchronous, and are skipped if the administrator has disabled huge pages.
 
 import { readFileSync } from 'node:fs'
 import { promisify } from 'node:util'
@@ -8,11 +8,14 @@ import { addressOf, madvise } from './libc.ts'
 
 const SETTINGS = '/sys/kernel/mm/transparent_hugepage'
 const MADV_COLLAPSE = 25
-const LOOK_MS = 2000
+const CHECK_INTERVAL_MS = 2000
 
 const advise = promisify(madvise.async)
 
-/** Bytes of a huge page; 0: there are none, or `enabled` says never, which MADV_COLLAPSE would not heed. */
+/**
+ * Returns the huge page size in bytes. Returns 0 if huge pages are unsupported or set to `never`, a setting
+ * that MADV_COLLAPSE itself would ignore.
+ */
 export function hugePageBytes(settings = SETTINGS): number {
   try {
     if (readFileSync(`${settings}/enabled`, 'utf8').includes('[never]')) return 0
@@ -24,14 +27,17 @@ export function hugePageBytes(settings = SETTINGS): number {
 
 class HugePages {
   private readonly pageBytes: number
-  /** By address. What the kernel refuses, for want of a free page or of the call, stays as it is. */
+  /** Addresses of the pages already attempted. A failed collapse is not retried. */
   private readonly tried = new Set<number>()
 
   constructor(pageBytes: number) {
     this.pageBytes = pageBytes
   }
 
-  /** The whole pages within each, one after the other: the log needs the other threads of Node's pool. */
+  /**
+   * Collapses the whole huge pages within each view. It does one at a time, because the Raft log needs the
+   * other threads of Node's pool.
+   */
   async move(filled: readonly ArrayBufferView[]): Promise<void> {
     const { pageBytes, tried } = this
     for (const view of filled) {
@@ -47,11 +53,14 @@ class HugePages {
   }
 }
 
-/** Follows what `filled` names as it grows, until the returned function is called. */
-export function keepInHugePages(filled: () => readonly ArrayBufferView[], lookMs = LOOK_MS): () => void {
+/** Periodically collapses the ranges that `filled` returns, until the returned function is called. */
+export function keepInHugePages(
+  filled: () => readonly ArrayBufferView[],
+  intervalMs = CHECK_INTERVAL_MS,
+): () => void {
   const pageBytes = hugePageBytes()
   if (pageBytes === 0) return () => {}
   const pages = new HugePages(pageBytes)
-  const timer = setTimeout(() => pages.move(filled()).then(() => timer.refresh()), lookMs).unref()
+  const timer = setTimeout(() => pages.move(filled()).then(() => timer.refresh()), intervalMs).unref()
   return () => clearTimeout(timer)
 }

@@ -1,6 +1,6 @@
-// The C library through FFI: its functions, and memory whose address the kernel may be given. The only door
-// to koffi. Linux on 64-bit little-endian machines; importing it anywhere else throws, and callers go
-// without. Refuses: to know what the calls are for.
+// FFI bindings to the C library, and memory with a stable address that can be passed to the kernel. This is
+// the tracker's only use of koffi. It requires Linux on x64 or arm64. On other platforms the import throws,
+// and callers fall back to portable code.
 
 import { endianness } from 'node:os'
 import { getSystemErrorName } from 'node:util'
@@ -12,7 +12,7 @@ if (process.platform !== 'linux' || !['x64', 'arm64'].includes(process.arch) || 
   )
 
 const libc = koffi.load(null)
-// Addresses are passed as numbers: below 2^53 on every such machine.
+// Addresses are passed as numbers, because they are below 2^53 on the supported platforms.
 export const socket = libc.func('int socket(int, int, int)')
 export const bind = libc.func('int bind(int, uintptr_t, uint32_t)')
 export const setsockopt = libc.func('int setsockopt(int, int, int, uintptr_t, uint32_t)')
@@ -24,15 +24,15 @@ export const poll = libc.func('int poll(uintptr_t, uint64_t, int)')
 export const read = libc.func('int64_t read(int, uintptr_t, size_t)')
 export const write = libc.func('int64_t write(int, uintptr_t, size_t)')
 export const close = libc.func('int close(int)')
-/** Ends the process at once, whatever its threads wait for. */
+/** Exits the process immediately, even if threads are blocked. */
 export const exitNow = libc.func('void _exit(int)')
 export const usleep = libc.func('int usleep(uint32_t)')
 export const eventfd = libc.func('int eventfd(uint32_t, int)')
-/** CLOCK_REALTIME is 0, CLOCK_MONOTONIC 1; writes a struct timespec, two 64-bit words. */
+/** Writes a struct timespec (two 64-bit words). CLOCK_REALTIME is 0 and CLOCK_MONOTONIC is 1. */
 export const clockGettime = libc.func('int clock_gettime(int, uintptr_t)')
-/** 0: there is no interface of this name. */
+/** Returns 0 if there is no interface with this name. */
 export const interfaceIndex = libc.func('uint32_t if_nametoindex(const char *)')
-/** No address, no data: AF_XDP sockets send what lies in their ring. */
+/** Called without address or data, to make an AF_XDP socket transmit its TX ring. */
 export const sendto = libc.func('int64_t sendto(int, uintptr_t, size_t, int, uintptr_t, uint32_t)')
 export const fcntl = libc.func('int fcntl(int, int, int)')
 export const prctl = libc.func('int prctl(int, uintptr_t, uintptr_t, uintptr_t, uintptr_t)')
@@ -41,7 +41,7 @@ export const madvise = libc.func('int madvise(uintptr_t, size_t, int)')
 const munmap = libc.func('int munmap(uintptr_t, size_t)')
 const mmap = libc.func('uintptr_t mmap(uintptr_t, size_t, int, int, int, int64_t)')
 export const syscall4 = libc.func('syscall', 'int64_t', ['int64_t', 'int64_t', 'uintptr_t', 'int64_t'])
-/** Null: this is not the GNU C library. */
+/** Null if the C library is not glibc. */
 export const mallocTrim = optional('int malloc_trim(size_t)')
 
 function optional(declaration: string): ReturnType<typeof libc.func> | null {
@@ -52,12 +52,12 @@ function optional(declaration: string): ReturnType<typeof libc.func> | null {
   }
 }
 
-/** The last call's error, as errno(3) has it. */
+/** Returns errno of the last call. */
 export const errno = (): number => koffi.errno()
 export const addressOf = (view: ArrayBufferView): number => Number(koffi.address(view))
-/** Offset in `buffer` of its first byte on a cache line. */
+/** Returns the offset of the first cache-line-aligned byte in `buffer`. */
 export const align = (buffer: ArrayBuffer): number => -addressOf(new Uint8Array(buffer)) & 63
-/** The name of the last call's error, such as EAGAIN. */
+/** Returns the errno name of the last call, such as EAGAIN. */
 export const errorName = (): string => getSystemErrorName(-koffi.errno())
 
 const [PROT_READ_WRITE, MAP_SHARED, MAP_PRIVATE_ANONYMOUS, MAP_POPULATE] = [3, 1, 0x22, 0x8000]
@@ -65,8 +65,8 @@ const [PROT_READ_WRITE, MAP_SHARED, MAP_PRIVATE_ANONYMOUS, MAP_POPULATE] = [3, 1
 export type Mapped = { readonly buffer: ArrayBuffer; readonly address: number; readonly bytes: number }
 
 /**
- * Memory that never moves: what descriptor `fd` shares from `offset` on, or memory of its own (`fd` -1).
- * Null: errno says why.
+ * Maps `bytes` of descriptor `fd` from `offset`, or anonymous memory if `fd` is -1. The memory never moves.
+ * Returns null on failure, with the cause in errno.
  */
 export function mapMemory(bytes: number, fd = -1, offset = 0): Mapped | null {
   const flags = MAP_POPULATE | (fd < 0 ? MAP_PRIVATE_ANONYMOUS : MAP_SHARED)
@@ -76,13 +76,13 @@ export function mapMemory(bytes: number, fd = -1, offset = 0): Mapped | null {
   return { buffer: koffi.view(BigInt(address), bytes) as ArrayBuffer, address, bytes }
 }
 
-/** Whoever reads or writes it afterwards ends the process. */
+/** Unmaps the memory. Any later access crashes the process. */
 export const unmapMemory = ({ address, bytes }: Mapped): void => void munmap(address, bytes)
 
 /**
- * Words that never move, with their address, for calls that take pointers to small things. Always used
- * through this object: a variable that no function mentions any more is collected, and the kernel would write
- * into freed memory.
+ * A buffer at a fixed address, for system calls that take pointers to small structures. Always access it
+ * through this object. If only the address were kept, the buffer would be garbage-collected and the kernel
+ * would write to freed memory.
  */
 export type Pinned = { readonly words: Int32Array; readonly address: number }
 export const pin = (): Pinned => {
@@ -90,7 +90,7 @@ export const pin = (): Pinned => {
   return { words, address: addressOf(words) }
 }
 
-/** `address` as a 64-bit word at 32-bit word `at`. */
+/** Writes `address` as a 64-bit value at 32-bit word index `at`. */
 export function putAddress(words: Int32Array, at: number, address: number): void {
   words[at] = address | 0
   words[at + 1] = Math.floor(address / 2 ** 32)

@@ -1,5 +1,4 @@
-// How long a thread may run before others get the core.
-// Refuses: priorities; those need rights that nobody should have to give.
+// Sets a thread's scheduler time slice. Unlike raising its priority, this needs no privileges.
 
 import { pin, putAddress, syscall4 } from './libc.ts'
 
@@ -9,8 +8,8 @@ const SCHED_SETATTR = process.arch === 'x64' ? 314 : 274
 const attributes = pin()
 
 /**
- * Asks for a scheduler slice of the calling thread (sched_setattr(2), Linux 6.12+): a long one lets threads
- * with short slices go first when they wake. False where the kernel knows nothing of it.
+ * Requests a time slice for the calling thread (sched_setattr(2), Linux 6.12+). With a long slice, threads
+ * with shorter slices run first when they wake up. Returns false if the kernel rejects the call.
  */
 export function setSchedulerSlice(nanoseconds: number): boolean {
   const { words, address } = attributes

@@ -1,7 +1,7 @@
-// Which swarms lose their last seeder: decided from counts that somebody else reads. Refuses: clocks; to tell
-// twice of one loss, and of a swarm that never had a seeder as long as this replica runs.
+// Detects swarms that have lost their last seeder. Each loss is reported once, and only for swarms in which
+// this process has seen a seeder. Counts and the time are passed in.
 
-/** Without a seeder for so long: clients that begin again, or change their network, are back by then. */
+/** How long a swarm must have no seeder. This allows for clients that restart or change networks. */
 export const DYING_MS = 5 * 60_000
 
 type Swarm = { goneMs: number | null; told: boolean }
@@ -9,7 +9,10 @@ type Swarm = { goneMs: number | null; told: boolean }
 export class Dying {
   private readonly swarms = new Map<string, Swarm>()
 
-  /** `seeders` by info_hash; those that are not named are forgotten. Returns those that are lost now. */
+  /**
+   * Updates the state from seeder counts by info hash, and forgets swarms that are not listed. Returns the
+   * newly lost swarms.
+   */
   look(seeders: ReadonlyMap<string, number>, nowMs: number): string[] {
     for (const infoHash of this.swarms.keys()) if (!seeders.has(infoHash)) this.swarms.delete(infoHash)
     const lost: string[] = []

@@ -1,4 +1,4 @@
-// A swarm that lost its last seeder: told once, by the replica that leads, to browsers that named it.
+// Tests that the leader notifies subscribed browsers once when a swarm loses its last seeder.
 
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, statSync } from 'node:fs'
@@ -16,15 +16,15 @@ const HASH = 'ab'.repeat(20)
 const NETWORK_KEY = 'k'.repeat(40)
 const contact = 'mailto:cluster@example.org'
 
-test('a swarm is lost after five minutes without a seeder, once for each loss', () => {
+test('a swarm is reported once per loss, after five minutes without a seeder', () => {
   const dying = new Dying()
   const look = (seeders: number, minute: number): number =>
     dying.look(new Map([[HASH, seeders]]), minute * 60_000).length
-  // Nobody knows whether there ever was one.
+  // No seeder has been seen yet, so nothing is reported.
   assert.deepEqual([look(0, 0), look(0, 9)], [0, 0])
   assert.deepEqual([look(2, 10), look(0, 11), look(0, 15)], [0, 0, 0])
   assert.deepEqual([look(0, 16), look(0, 30)], [1, 0])
-  // It came back for a moment.
+  // A seeder that returns briefly resets the timer.
   assert.deepEqual([look(1, 31), look(0, 32), look(1, 36), look(0, 37), look(0, 41)], [0, 0, 0, 0, 0])
   assert.equal(look(0, 42), 1)
 })
@@ -35,25 +35,25 @@ function folder(t: TestContext): string {
   return path
 }
 
-test('every replica knows the browser, and the one that leads tells it; also after a restart', async (t) => {
+test('only the leader sends the notification, and subscriptions survive a restart', async (t) => {
   const authority = makeAuthority('push test', 2)
   const before = getCACertificates('default')
   setDefaultCACertificates([...before, authority.pair.cert])
   t.after(() => setDefaultCACertificates(before))
   const service = await startPushService(authority.issue({ names: ['localhost'], days: 1 }))
   t.after(service.stop)
-  const place = service.place('localhost')
+  const subscription = service.place('localhost')
   let seeders = 1
   const replica = (dataDir: string, more: Partial<NoticesOptions>): Notices =>
     new Notices({
       ...{ dataDir, networkKey: () => NETWORK_KEY, seeders: () => seeders, leads: () => true },
       ...{ note: (reason: string) => assert.fail(reason), contact, ...more },
-      refusal: pushRefusal([new URL(place.endpoint).origin]),
+      refusal: pushRefusal([new URL(subscription.endpoint).origin]),
     })
   const folders = [folder(t), folder(t)] as const
   const [follower, first] = [replica(folders[0], { leads: () => false }), replica(folders[1], {})]
   assert.deepEqual(follower.keys, first.keys)
-  for (const each of [follower, first]) each.tell(place, [{ infoHash: HASH, name: 'Village choir' }])
+  for (const each of [follower, first]) each.tell(subscription, [{ infoHash: HASH, name: 'Village choir' }])
   assert.equal(statSync(join(folders[1], 'push.json')).mode & 0o777, 0o600)
   const leader = replica(folders[1], {})
   for (const [count, ms] of [
@@ -69,13 +69,13 @@ test('every replica knows the browser, and the one that leads tells it; also aft
     service.heard.map(({ text }) => JSON.parse(text)),
     [{ kind: 'dying', infoHash: HASH, name: 'Village choir', minutes: 5 }],
   )
-  leader.tell(place, [])
+  leader.tell(subscription, [])
   seeders = 1
   await leader.look(0)
   assert.equal(service.heard.length, 1)
 })
 
-test('a push service on a private network is not asked', async (t) => {
+test('a push service on a private network is not contacted', async (t) => {
   const reasons: string[] = []
   let seeders = 1
   const notices = new Notices({

@@ -1,6 +1,6 @@
-// Browsers that want to hear when a swarm of theirs has lost its last seeder. All replicas know them, and the
-// one that leads tells; so all use one key, which is made of the network key. Refuses: to be asked for more
-// browsers and swarms than a limit, and push services on private networks.
+// Sends Web Push notifications to browsers when a swarm they subscribed to loses its last seeder. All
+// replicas store the subscriptions and only the leader sends, so they share a key derived from the network
+// key. Subscriptions are limited, and push services on private networks are rejected.
 
 import { createECDH, createHash, hkdfSync } from 'node:crypto'
 import { readFileSync, renameSync, writeFileSync } from 'node:fs'
@@ -9,29 +9,29 @@ import { type PushKeys, type PushOptions, type PushPlace, push } from '@skep/cli
 import type { Notice } from '@skep/wire/notice.ts'
 import { DYING_MS, Dying } from './dying.ts'
 
-const BROWSERS_MOST = 500
-const SWARMS_MOST = 1000
-/** Of all browsers together: the file is written anew with each change. */
-const ALL_SWARMS_MOST = 20_000
-const NAME_MOST = 200
+const MAX_BROWSERS = 500
+const MAX_SWARMS_PER_BROWSER = 1000
+/** Limit across all browsers, because the file is rewritten on every change. */
+const MAX_TOTAL_SWARMS = 20_000
+const MAX_NAME_LENGTH = 200
 
-type Told = PushPlace & {
-  /** Names by info_hash, in hexadecimal. */
+type Subscription = PushPlace & {
+  /** Swarm names by hexadecimal info hash. */
   readonly swarms: Readonly<Record<string, string>>
 }
 
 export type NoticesOptions = {
   readonly dataDir: string
-  /** The network key in use. */
+  /** Returns the active network key. */
   readonly networkKey: () => string
-  /** How many have all of a swarm. */
+  /** Returns a swarm's number of seeders. */
   readonly seeders: (infoHash: string) => number
-  /** This replica leads, for certain. */
+  /** True only if this replica is certain to be the leader. */
   readonly leads: () => boolean
   readonly note: (reason: string) => void
-  /** For whoever runs a push service: `mailto:` or `https:`. */
+  /** Contact URI for push service operators: `mailto:` or `https:`. */
   readonly contact: string
-  /** Why an address may not be dialled. */
+  /** Returns why an address must not be contacted. */
   readonly refusal: PushOptions['refusal']
 }
 
@@ -39,7 +39,7 @@ export class Notices {
   private readonly o: NoticesOptions
   private readonly path: string
   private readonly dying = new Dying()
-  private browsers: readonly Told[]
+  private browsers: readonly Subscription[]
 
   constructor(options: NoticesOptions) {
     this.o = options
@@ -53,58 +53,68 @@ export class Notices {
     return { publicKey: ecdh.getPublicKey('base64url'), privateKey: ecdh.getPrivateKey('base64url') }
   }
 
-  /** From now on; without swarms: no more. Throws what a person can read. */
-  tell(place: PushPlace, swarms: readonly { readonly infoHash: string; readonly name: string }[]): void {
-    if (URL.parse(place.endpoint)?.protocol !== 'https:') throw new Error('endpoint is no URL of https://')
-    if (swarms.length > SWARMS_MOST) throw new Error(`a browser may name ${SWARMS_MOST} swarms`)
-    const others = this.browsers.filter(({ endpoint }) => endpoint !== place.endpoint)
-    if (others.length >= BROWSERS_MOST) throw new Error(`${BROWSERS_MOST} browsers are told already`)
+  /**
+   * Replaces a browser's subscription. An empty `swarms` unsubscribes it. Throws an error with a user-facing
+   * message.
+   */
+  tell(target: PushPlace, swarms: readonly { readonly infoHash: string; readonly name: string }[]): void {
+    if (URL.parse(target.endpoint)?.protocol !== 'https:') throw new Error('endpoint is no URL of https://')
+    if (swarms.length > MAX_SWARMS_PER_BROWSER)
+      throw new Error(`a browser may name ${MAX_SWARMS_PER_BROWSER} swarms`)
+    const others = this.browsers.filter(({ endpoint }) => endpoint !== target.endpoint)
+    if (others.length >= MAX_BROWSERS) throw new Error(`${MAX_BROWSERS} browsers are told already`)
     const known = others.reduce((sum, browser) => sum + Object.keys(browser.swarms).length, 0)
-    if (known + swarms.length > ALL_SWARMS_MOST) throw new Error('too many swarms are watched here already')
-    const named = swarms.map(({ infoHash, name }) => [infoHash, name.slice(0, NAME_MOST)] as const)
-    this.keep(named.length === 0 ? others : [...others, { ...place, swarms: Object.fromEntries(named) }])
+    if (known + swarms.length > MAX_TOTAL_SWARMS) throw new Error('too many swarms are watched here already')
+    const named = swarms.map(({ infoHash, name }) => [infoHash, name.slice(0, MAX_NAME_LENGTH)] as const)
+    this.save(named.length === 0 ? others : [...others, { ...target, swarms: Object.fromEntries(named) }])
   }
 
-  /** Looks at the swarms, and tells of those that are lost. Resolves once all push services have answered. */
+  /**
+   * Checks the subscribed swarms and sends notifications for lost ones. Resolves once all push services have
+   * responded.
+   */
   async look(nowMs: number): Promise<void> {
     const hashes = new Set(this.browsers.flatMap(({ swarms }) => Object.keys(swarms)))
     const counts = new Map([...hashes].map((infoHash) => [infoHash, this.o.seeders(infoHash)]))
     const lost = this.dying.look(counts, nowMs)
     if (lost.length === 0 || !this.o.leads()) return
-    const told = this.browsers.flatMap((browser) =>
+    const sends = this.browsers.flatMap((browser) =>
       lost
         .filter((infoHash) => browser.swarms[infoHash] !== undefined)
         .map((infoHash) => this.send(browser, infoHash)),
     )
-    await Promise.all(told)
+    await Promise.all(sends)
   }
 
-  private async send(browser: Told, infoHash: string): Promise<void> {
+  private async send(browser: Subscription, infoHash: string): Promise<void> {
     const name = browser.swarms[infoHash]!
-    const notice: Notice = { kind: 'dying', infoHash, name, minutes: DYING_MS / 60_000 }
+    const notification: Notice = { kind: 'dying', infoHash, name, minutes: DYING_MS / 60_000 }
     const topic = createHash('sha256').update(infoHash).digest('base64url').slice(0, 32)
     const { contact, refusal } = this.o
-    const pushed = await push(browser, JSON.stringify(notice), topic, {
+    const pushed = await push(browser, JSON.stringify(notification), topic, {
       ...{ keys: this.keys, contact, refusal },
     })
     if (pushed.kind === 'gone')
-      this.keep(this.browsers.filter(({ endpoint }) => endpoint !== browser.endpoint))
+      this.save(this.browsers.filter(({ endpoint }) => endpoint !== browser.endpoint))
     else if (pushed.kind !== 'sent') this.o.note(pushed.reason)
   }
 
-  /** For this replica's user alone: who has an endpoint can send there. */
-  private keep(browsers: readonly Told[]): void {
+  /** Saves the subscriptions with mode 0600, because anyone who knows an endpoint can send to it. */
+  private save(browsers: readonly Subscription[]): void {
     this.browsers = browsers
     writeFileSync(`${this.path}.part`, JSON.stringify(browsers), { mode: 0o600 })
     renameSync(`${this.path}.part`, this.path)
   }
 }
 
-/** Browsers say it again when their page is opened: a file that is lost costs little. */
-function readBrowsers(path: string): readonly Told[] {
+/**
+ * Loads the subscriptions. A missing or corrupt file is harmless, since browsers resubscribe when the web UI
+ * opens.
+ */
+function readBrowsers(path: string): readonly Subscription[] {
   try {
     const found: unknown = JSON.parse(readFileSync(path, 'utf8'))
-    return Array.isArray(found) ? (found as Told[]) : []
+    return Array.isArray(found) ? (found as Subscription[]) : []
   } catch {
     return []
   }

@@ -1,4 +1,4 @@
-// Notices beside a running replica: counts come from the swarm table, and are looked at every half minute.
+// Runs the notifications for a replica, checking the seeder counts in the swarm table every 30 seconds.
 
 import type { Logger } from '@skep/cli/log.ts'
 import { pushRefusal } from '@skep/wire/push.ts'
@@ -8,7 +8,7 @@ import type { Store } from '../swarm/store.ts'
 import { type Control, monotonicMs } from '../threads/state.ts'
 import { Notices } from './notices.ts'
 
-const LOOK_MS = 30_000
+const CHECK_INTERVAL_MS = 30_000
 
 export type StartNotices = {
   readonly dataDir: string
@@ -28,15 +28,15 @@ export function startNotices({ dataDir, keys, store, control, log, ...its }: Sta
     refusal: pushRefusal(its.pushServices),
     networkKey: () => keys.keys[0]!,
     seeders(infoHash) {
-      // 20 bytes as the table has them, in words of the machine.
+      // The table stores an info hash as five native-endian 32-bit words.
       announcer.scrape(new Int32Array(Uint8Array.fromHex(infoHash).buffer), 0)
       return announcer.seeders
     },
     leads: () => Number.isFinite(control.leadsSince(monotonicMs())),
     note: (reason) => log.warn({ reason }, 'a notification could not be sent'),
   })
-  const look = (): Promise<void> =>
+  const check = (): Promise<void> =>
     notices.look(monotonicMs()).catch((err: unknown) => log.warn({ err }, 'notifications were not kept'))
-  const timer = setInterval(() => void look(), LOOK_MS)
+  const timer = setInterval(() => void check(), CHECK_INTERVAL_MS)
   return Object.assign(notices, { stop: () => clearInterval(timer) })
 }

@@ -1,24 +1,24 @@
-// The page that shows the cluster, as the HTTP port serves it at /app, and that of agents which are reached
-// through it. Refuses: what belongs to an agent's own address alone: its worker and its manifest.
+// Serves the web UI on the HTTP port: the cluster UI at /app, and the UI for relayed agents. The agent's
+// service worker and manifest are not served here, because they belong to the agent's own origin.
 
 import { AGENTS_PATH } from '@skep/wire/control-socket.ts'
 import { PageFiles } from '../../pwa/files.ts'
 import type { Page } from '../http/pages.ts'
 
 const PAGES: Readonly<Record<string, string>> = { '/app': '/tracker.html', [AGENTS_PATH]: '/index.html' }
-const PARTS = /^\/(assets\/|icon)/
+const ASSET_PATHS = /^\/(assets\/|icon)/
 
-/** Read when somebody asks first: most trackers are only announced to. */
+/** Loaded on first use, because most trackers only receive announces. */
 let files: PageFiles | null = null
 
-/** Null: nothing is called so. */
-export function appOf(path: string, encodings: string): Page | null {
-  const file = PAGES[path] ?? (PARTS.test(path) ? path : null)
+/** Returns the web UI file at `path`, or null if there is none. */
+export function webUiFile(path: string, encodings: string): Page | null {
+  const file = PAGES[path] ?? (ASSET_PATHS.test(path) ? path : null)
   if (file === null) return null
   files ??= new PageFiles()
-  const asked = { encoding: encodings, etag: '' }
-  const answer = files.answer(file, asked)
-  if (answer === null) return null
-  const { 'content-type': type = '', ...fields } = answer.headers
-  return { status: 200, type, body: answer.body, fields, bare: true }
+  const requestHeaders = { encoding: encodings, etag: '' }
+  const response = files.answer(file, requestHeaders)
+  if (response === null) return null
+  const { 'content-type': type = '', ...fields } = response.headers
+  return { status: 200, type, body: response.body, fields, bare: true }
 }

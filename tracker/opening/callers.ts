@@ -1,11 +1,11 @@
-// What a caller of the typed service may do by the token it shows: nothing more than anybody, read lists of
-// swarms, or change what is published. Refuses: to let a wrong token be tried without end (wrong-tokens.ts).
+// Maps the bearer token of a gRPC/Connect API call to a permission: anonymous, read (list swarms) or write
+// (change published torrents). Invalid tokens are rate-limited per address (see wrong-tokens.ts).
 
-import { shownToken } from '../control/guard.ts'
-import { mayAs } from '../control/roles.ts'
+import { parseBearerToken } from '../control/guard.ts'
+import { hasRole } from '../control/roles.ts'
 import { digestOf, isAmong, type Tokens } from '../control/tokens.ts'
 import { WrongTokens } from '../control/wrong-tokens.ts'
-import type { Right } from '../http/rights.ts'
+import type { RpcPermission } from '../http/rights.ts'
 import { listingToken } from '../keys/network-key.ts'
 import { monotonicMs } from '../threads/state.ts'
 
@@ -13,33 +13,36 @@ type Keys = { readonly keys: readonly string[]; follow(take: (keys: readonly str
 
 export class Callers {
   private readonly tokens: Pick<Tokens, 'shown'>
-  /** Digests of tokens that read lists and nothing else. */
-  private reading: readonly Uint8Array[] = []
-  private readonly wrong = new WrongTokens(monotonicMs, 'the typed service')
+  /** Digests of the listing tokens, which may only list swarms. */
+  private listingDigests: readonly Uint8Array[] = []
+  private readonly wrongTokens = new WrongTokens(monotonicMs, 'the typed service')
 
-  /** `tokens`: those of the control API. */
+  /** `tokens` are the control API's tokens. */
   constructor(keys: Keys, tokens: Pick<Tokens, 'shown'>) {
     this.tokens = tokens
     const take = (now: readonly string[]): void => {
-      this.reading = now.map((key) => digestOf(listingToken(key)))
+      this.listingDigests = now.map((key) => digestOf(listingToken(key)))
     }
     take(keys.keys)
     keys.follow(take)
   }
 
-  /** By the `authorization` header, '' where there is none, of a call from `address`. */
-  rightOf(authorization: string, address: string): Right {
+  /**
+   * Returns the permission of a call from `address`. `authorization` is the header's value, or '' if it is
+   * absent.
+   */
+  rightOf(authorization: string, address: string): RpcPermission {
     if (authorization === '') return 'anybody'
-    const given = shownToken(authorization) ?? ''
-    // Both are looked at, whichever fits.
-    const [shown, reads] = [this.tokens.shown(given), isAmong(digestOf(given), this.reading)]
-    if (shown !== null) return mayAs(shown.caller.role, 'operator') ? 'write' : 'read'
+    const given = parseBearerToken(authorization) ?? ''
+    // Always check both kinds of token, regardless of which one matches.
+    const [shown, reads] = [this.tokens.shown(given), isAmong(digestOf(given), this.listingDigests)]
+    if (shown !== null) return hasRole(shown.caller.role, 'operator') ? 'write' : 'read'
     if (reads) return 'read'
-    return this.wrong.another(address).seconds === 0 ? 'wrong' : 'wrong again'
+    return this.wrongTokens.another(address).seconds === 0 ? 'wrong' : 'wrong again'
   }
 
-  /** For people. */
+  /** Returns human-readable warnings about invalid tokens. */
   warnings(): string[] {
-    return this.wrong.warnings()
+    return this.wrongTokens.warnings()
   }
 }

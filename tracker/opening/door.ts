@@ -1,21 +1,20 @@
-// The control API of a replica from its first moment on: what it says before there is a member behind it,
-// draining, and the way from there to the whole of it. Refuses: everything but status, draining and stopping
-// before the birth.
+// A replica's control API listener, which is open from the start of the process. Until the replica is a
+// cluster member, it serves only status, drain and stop. After that it delegates to the running member.
 
 import { setTimeout as wait } from 'node:timers/promises'
 import { create } from '@bufbuild/protobuf'
 import type { Logger } from '@skep/cli/log.ts'
 import { CertificateSchema, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Setup } from '../config/changed.ts'
-import type { Audited } from '../control/audit.ts'
+import type { AuditRecord } from '../control/audit.ts'
 import {
-  type Asked,
-  type Born,
-  type Controlled,
+  type ControlledReplica,
   clusterRoutes,
+  type LifecycleRequest,
+  type MemberOperations,
   type StatusMessage,
 } from '../control/cluster.ts'
-import { keptTokens } from '../control/credentials.ts'
+import { tokenLookup } from '../control/credentials.ts'
 import {
   type ControlCounts,
   type ControlServer,
@@ -31,8 +30,8 @@ import type { CertificateFigures } from '../stats/metrics.ts'
 import { controlNamesOf } from './parts.ts'
 import type { Tls } from './tls.ts'
 
-/** What is behind the door once the replica is a member. */
-export type Behind = Born & {
+/** The running member that the control API delegates to. */
+export type RunningMember = MemberOperations & {
   status(): Promise<StatusMessage>
   readonly live: () => Probe
   readonly ready: () => Probe
@@ -41,39 +40,39 @@ export type Behind = Born & {
 
 type Watched = {
   readonly fault: string
-  /** More than its fault, which is among them. */
+  /** Returns all warnings about the file, including `fault`. */
   warnings?(): string[]
   stop(): void
 }
 
 const STOPPED = 'it was stopped, and waits to be started again (skep ctl start)'
 
-class Door implements Controlled {
+class ControlListener implements ControlledReplica {
   private readonly name: string
   private readonly version: string
   private readonly tls: Tls | null
-  /** In force, whatever becomes of their file. */
+  /** The active network keys. They stay valid if their file becomes unreadable. */
   readonly keys: WatchedKeys
-  /** Whom the control API knows. */
+  /** Tokens that the control API accepts. */
   readonly tokens = new Tokens()
   private readonly log: Logger
-  private early = new AbortController()
-  private asking = Promise.withResolvers<Asked>()
+  private stopController = new AbortController()
+  private lifecycleRequest = Promise.withResolvers<LifecycleRequest>()
   watched: Watched[] = []
   readonly setup: Setup
-  /** Towards the other replicas; null: the network key alone is used. */
+  /** The certificate for connections to other replicas, or null if only the network key is used. */
   replicaTls: CertificateFigures | null = null
-  private behind: Behind | null = null
-  private awaited = 'the log is being read'
-  /** Stopped, and to be started again. */
-  private resting = false
-  /** Why it did not start again. */
-  private fault = ''
-  /** To be stopped for good. */
+  private runningMember: RunningMember | null = null
+  private pendingReason = 'the log is being read'
+  /** True if the replica is in standby: stopped, but able to start again. */
+  private standby = false
+  /** Error of the last failed start, or ''. */
+  private startError = ''
+  /** True once a final stop has been requested. */
   private ended = false
-  /** The port it stands at; null: not yet open. */
+  /** The control server, or null until it is listening. */
   server: ControlServer | null = null
-  /** Somebody is about to stop this replica: it is not ready, whatever it answers. */
+  /** True while draining before a shutdown. The replica fails readiness but keeps serving. */
   draining = false
 
   constructor(setup: Setup, version: string, keys: WatchedKeys, tls: Tls | null, log: Logger) {
@@ -82,54 +81,55 @@ class Door implements Controlled {
     this.name = setup.config.name
     this.version = version
     this.keys = keys
-    // Whatever else is said or not.
+    // Log audit records at info level, whatever the configured level, unless logging is silent.
     this.log = log.level === 'silent' ? log : log.child({}, { level: 'info' })
     const take = (now: readonly string[]): void => this.tokens.setRoot(now.map(controlToken))
     take(keys.keys)
     keys.follow(take)
   }
 
-  /** Somebody asks by it that this replica stop, or start again. */
-  get asked(): Promise<Asked> {
-    return this.asking.promise
+  /** Resolves when a stop or start is requested through the control API. */
+  get asked(): Promise<LifecycleRequest> {
+    return this.lifecycleRequest.promise
   }
 
-  /** Aborts when it is to stop. */
+  /** Aborted when a stop is requested. */
   get ending(): AbortSignal {
-    return this.early.signal
+    return this.stopController.signal
   }
 
   /**
-   * The member behind it has stopped; its tokens stay good as they were then. `fault`: why it did not start.
+   * Enters standby after the member has stopped. Tokens that were valid at that time stay valid. `fault` is
+   * the error of a failed start, or ''.
    */
-  rest(fault: string): void {
-    const { behind } = this
-    if (behind !== null) this.tokens.setKept(keptTokens(behind.changes.credentials.list('token')))
+  rest(startError: string): void {
+    const { runningMember: behind } = this
+    if (behind !== null) this.tokens.setKept(tokenLookup(behind.changes.credentials.list('token')))
     for (const file of this.watched) file.stop()
     this.watched = []
-    this.behind = null
+    this.runningMember = null
     this.replicaTls = null
     this.draining = false
-    this.resting = true
+    this.standby = true
     if (!this.ended) {
-      this.asking = Promise.withResolvers()
-      this.early = new AbortController()
+      this.lifecycleRequest = Promise.withResolvers()
+      this.stopController = new AbortController()
     }
-    this.fault = fault === '' ? '' : `the last start failed: ${fault}`
-    this.awaited = fault === '' ? STOPPED : `${STOPPED}; ${this.fault}`
+    this.startError = startError === '' ? '' : `the last start failed: ${startError}`
+    this.pendingReason = startError === '' ? STOPPED : `${STOPPED}; ${this.startError}`
   }
 
-  /** What is awaited before this replica is a member. '': nothing from outside. */
-  note(sentence: string): void {
-    this.awaited = sentence === '' ? 'the log is being read' : sentence
+  /** Sets the reason why this replica is not a member yet. '' means that it is only reading its log. */
+  note(reason: string): void {
+    this.pendingReason = reason === '' ? 'the log is being read' : reason
   }
 
-  /** A file whose faults are told here, and that is followed as long as this door stands. */
+  /** Registers a watched file. Its errors appear in the status, and it is watched until the replica stops. */
   watch(file: Watched): void {
     this.watched.push(file)
   }
 
-  /** Those in force, by what they are for. */
+  /** Returns the active certificates, keyed by purpose. */
   certificates(): Readonly<Record<string, CertificateFigures>> {
     return {
       ...(this.tls === null ? {} : { public: this.tls.certificate }),
@@ -137,41 +137,41 @@ class Door implements Controlled {
     }
   }
 
-  /** There is a member now. */
-  open(behind: Behind): void {
-    this.behind = behind
-    this.tokens.setKept(behind.changes.credentials.token)
-    if (this.draining) void behind.replica.drain(true).catch(() => {})
+  /** Attaches the running member, which enables the full API. */
+  open(runningMember: RunningMember): void {
+    this.runningMember = runningMember
+    this.tokens.setKept(runningMember.changes.credentials.token)
+    if (this.draining) void runningMember.replica.drain(true).catch(() => {})
   }
 
-  /** Somebody changed something, or tried to. */
-  audit(said: Audited): void {
-    const { who, from, what, outcome } = said
-    this.log.info({ audit: true, ...said }, 'asked by the control API')
-    const came = outcome === 'done' ? '' : `: ${outcome}`
-    // Whoever may not is no reason to write to every disk.
-    this.behind?.replica.note(`${who} from ${from}: ${what}${came}`, outcome !== 'permission_denied')
+  /** Records an attempted change in the audit log. */
+  audit(record: AuditRecord): void {
+    const { who, from, what, outcome } = record
+    this.log.info({ audit: true, ...record }, 'asked by the control API')
+    const result = outcome === 'done' ? '' : `: ${outcome}`
+    // Do not replicate denied attempts: an unauthorized caller must not cause disk writes on every replica.
+    this.runningMember?.replica.note(`${who} from ${from}: ${what}${result}`, outcome !== 'permission_denied')
   }
 
-  /** What happened at its port. */
+  /** Returns the control server's counters. */
   counts(): Readonly<ControlCounts> {
     return this.server?.counts ?? controlCounts()
   }
 
-  born(): Born | null {
-    return this.behind
+  born(): MemberOperations | null {
+    return this.runningMember
   }
 
   awaits(): string {
-    return this.behind === null ? this.awaited : ''
+    return this.runningMember === null ? this.pendingReason : ''
   }
 
   live(): Probe {
-    return this.behind?.live() ?? { ok: true, reason: 'alive' }
+    return this.runningMember?.live() ?? { ok: true, reason: 'alive' }
   }
 
   ready(): Probe {
-    return this.behind?.ready() ?? { ok: false, reason: this.awaited }
+    return this.runningMember?.ready() ?? { ok: false, reason: this.pendingReason }
   }
 
   async status(): Promise<StatusMessage> {
@@ -180,86 +180,86 @@ class Door implements Controlled {
     )
     const networkKeys = this.keys.keys.map(networkKeyName)
     const own = { networkKeys, certificates, draining: this.draining }
-    const late = [this.keys, ...this.watched].flatMap(
+    const warnings = [this.keys, ...this.watched].flatMap(
       (file: Watched) =>
         file.warnings?.() ??
         (file.fault === '' ? [] : [`${file.fault}. What was read before stays in force`]),
     )
-    late.push(...(this.tls?.certificate.warnings() ?? []), ...(this.server?.warnings() ?? []))
-    if (this.behind === null)
+    warnings.push(...(this.tls?.certificate.warnings() ?? []), ...(this.server?.warnings() ?? []))
+    if (this.runningMember === null)
       return {
         ...own,
         name: this.name,
         version: this.version,
         uptimeSeconds: process.uptime(),
-        state: this.resting ? State.STOPPED : State.STARTING,
-        notReady: this.awaited,
-        birthAwaits: this.awaited,
-        warnings: this.fault === '' ? late : [this.fault, ...late],
+        state: this.standby ? State.STOPPED : State.STARTING,
+        notReady: this.pendingReason,
+        birthAwaits: this.pendingReason,
+        warnings: this.startError === '' ? warnings : [this.startError, ...warnings],
       }
-    const status = await this.behind.status()
-    return { ...status, ...own, warnings: [...(status.warnings ?? []), ...late] }
+    const status = await this.runningMember.status()
+    return { ...status, ...own, warnings: [...(status.warnings ?? []), ...warnings] }
   }
 
   async drain(forMs: number, undo: boolean, signal: AbortSignal): Promise<string> {
     this.draining = !undo
-    if (this.behind === null)
+    if (this.runningMember === null)
       return 'this replica is no member of a cluster yet: there is nothing to hand over'
-    const came = await this.behind.replica.drain(!undo)
-    if (undo) return came
+    const result = await this.runningMember.replica.drain(!undo)
+    if (undo) return result
     await wait(forMs, undefined, { signal, ref: false }).catch(() => {})
-    return `${came}; this replica is not ready, and answers until it is stopped`
+    return `${result}; this replica is not ready, and answers until it is stopped`
   }
 
   stopped(): boolean {
-    return this.resting
+    return this.standby
   }
 
   stop(purge: boolean, keepControl: boolean): void {
-    if (keepControl && this.resting) return
+    if (keepControl && this.standby) return
     this.ended = !keepControl
-    this.asking.resolve({ what: 'stop', purge, keepControl })
-    this.early.abort()
+    this.lifecycleRequest.resolve({ what: 'stop', purge, keepControl })
+    this.stopController.abort()
   }
 
   start(): void {
-    this.resting = false
-    this.fault = ''
-    this.awaited = 'the log is being read'
-    this.asking.resolve({ what: 'start' })
-    this.asking = Promise.withResolvers()
+    this.standby = false
+    this.startError = ''
+    this.pendingReason = 'the log is being read'
+    this.lifecycleRequest.resolve({ what: 'start' })
+    this.lifecycleRequest = Promise.withResolvers()
   }
 }
 
-export type OpenDoor = Door & { readonly port: number; close(): Promise<void> }
+export type OpenControlListener = ControlListener & { readonly port: number; close(): Promise<void> }
 
-/** Rejects with the error of `listen`. */
-export async function openDoor(
+/** Starts the control API listener. Rejects with the error from `listen`. */
+export async function openControlListener(
   setup: Setup,
   version: string,
   keys: WatchedKeys,
   tls: Tls | null,
   log: Logger,
-): Promise<OpenDoor> {
+): Promise<OpenControlListener> {
   const { config } = setup
-  const door = new Door(setup, version, keys, tls, log)
+  const listener = new ControlListener(setup, version, keys, tls, log)
   const server = await startControlServer({
     ...config,
     names: controlNamesOf(config),
     tls,
-    tokens: door.tokens,
-    audit: (audited) => door.audit(audited),
-    routes: clusterRoutes(door),
-    live: () => door.live(),
+    tokens: listener.tokens,
+    audit: (audited) => listener.audit(audited),
+    routes: clusterRoutes(listener),
+    live: () => listener.live(),
     ticketMetrics: () =>
       ticketMetrics(
-        (slot) => door.born()?.changes.credentials.page('ticket', slot) ?? { found: [], next: 0 },
+        (slot) => listener.born()?.changes.credentials.page('ticket', slot) ?? { found: [], next: 0 },
       ),
   })
-  door.server = server
+  listener.server = server
   const close = (): Promise<void> => {
-    for (const file of door.watched) file.stop()
+    for (const file of listener.watched) file.stop()
     return server.stop()
   }
-  return Object.assign(door, { port: server.port, close })
+  return Object.assign(listener, { port: server.port, close })
 }

@@ -1,5 +1,5 @@
-// The data folder of a replica that starts, and the cluster's secret in it: closed to others, tried, and with
-// a word on what could be better. Refuses: nothing that keys/folder.ts and keys/network-key.ts do not.
+// Prepares the data directory at startup: restricts its permissions, loads the network key and collects
+// warnings about weak keys. The checks are in keys/folder.ts and keys/network-key.ts.
 
 import type { Logger } from '@skep/cli/log.ts'
 import type { TrackerConfig } from '../config/shape.ts'
@@ -9,20 +9,23 @@ import { keyWarnings } from '../keys/poor-keys.ts'
 import { ReplicaFailed } from '../replica-thread/handle.ts'
 
 type Opened = NetworkKey & {
-  /** The keys in force, whatever becomes of their file. */
+  /** The active network keys. They stay valid if their file becomes unreadable. */
   readonly watched: WatchedKeys
   readonly warnings: readonly string[]
   stop(): void
 }
 
-/** Rejects: FolderError, NetworkKeyError; ReplicaFailed where it was told to stop meanwhile. */
-export async function openFolder(
+/**
+ * Opens the data directory and the network key. Rejects with FolderError or NetworkKeyError, or with
+ * ReplicaFailed if `signal` aborts first.
+ */
+export async function openDataDir(
   { dataDir, networkKeyFile }: TrackerConfig,
   log: Logger,
   signal: AbortSignal,
 ): Promise<Opened> {
-  const mended = prepareFolder(dataDir)
-  if (mended > 0) log.info({ files: mended }, `${dataDir} was open to other users: it is closed now`)
+  const fixedFiles = prepareFolder(dataDir)
+  if (fixedFiles > 0) log.info({ files: fixedFiles }, `${dataDir} was open to other users: it is closed now`)
   const key = await openNetworkKey(dataDir, networkKeyFile, signal)
   if (key.keys.length === 0) throw new ReplicaFailed('stopped', 'stopped before it answered')
   const watched = new WatchedKeys(key)

@@ -1,12 +1,12 @@
-// What of a replica is there before it is a member, and stays while it is stopped to be started again: the
-// data folder with the cluster's secret, TLS, the control API and the port of probes. Refuses: the log, the
-// table and everything that answers clients.
+// A replica's base services: the data directory and network key, TLS, the control API and the health port.
+// They start before the replica is a member and keep running in standby. The Raft log, the swarm table and
+// the front ends are started separately.
 
 import type { Logger } from '@skep/cli/log.ts'
 import type { Setup } from '../config/changed.ts'
 import type { XdpOffer } from '../start/engine.ts'
-import { type OpenDoor, openDoor } from './door.ts'
-import { openFolder } from './folder.ts'
+import { type OpenControlListener, openControlListener } from './door.ts'
+import { openDataDir } from './folder.ts'
 import { type OpenHealth, openHealth } from './health.ts'
 import { hostsOf } from './parts.ts'
 import { openTls, type Tls } from './tls.ts'
@@ -15,22 +15,22 @@ export type RunOptions = {
   readonly setup: Setup
   readonly version: string
   readonly log: Logger
-  /** Ends a start that still waits for other replicas. */
+  /** Aborts a startup that is still waiting for other replicas. */
   readonly signal: AbortSignal
-  /** Of `--udp-engine xdp`. */
+  /** AF_XDP setup for `--udp-engine xdp`. */
   readonly xdp: XdpOffer | null
 }
 
-export type Ground = {
-  readonly networkKey: Awaited<ReturnType<typeof openFolder>>
+export type BaseServices = {
+  readonly networkKey: Awaited<ReturnType<typeof openDataDir>>
   readonly tls: Tls | null
-  readonly door: OpenDoor
+  readonly door: OpenControlListener
   readonly health: OpenHealth
   close(): Promise<void>
 }
 
-/** Rejects when a part cannot start; what had started is stopped first. */
-export async function openGround(options: RunOptions): Promise<Ground> {
+/** Starts the base services. If one fails, stops those already started and rejects. */
+export async function openBaseServices(options: RunOptions): Promise<BaseServices> {
   const { setup, version, log, signal } = options
   const { config, sources } = setup
   const hosts = hostsOf(config, sources)
@@ -39,18 +39,18 @@ export async function openGround(options: RunOptions): Promise<Ground> {
     for (const each of stops.splice(0).reverse()) await each()
   }
   try {
-    // The data folder, for this user alone, and in it the cluster's secret: nobody could ask without it.
-    const networkKey = await openFolder(config, log, signal)
+    // The data directory comes first, because control API tokens are derived from the network key in it.
+    const networkKey = await openDataDir(config, log, signal)
     stops.push(networkKey.stop)
     const tls = await openTls(config, log, signal)
     stops.push(() => tls?.certificate.stop())
 
-    // The control API is there from now on, for whoever has the token: it can tell what is awaited. It goes
-    // last, so that Stop itself is answered.
-    const door = await openDoor(setup, version, networkKey.watched, tls, log)
+    // The control API starts early so that it can report what startup is waiting for. It closes late so that
+    // it can respond to Stop.
+    const door = await openControlListener(setup, version, networkKey.watched, tls, log)
     stops.push(() => door.close())
 
-    // Probes have a port and a thread of their own: nothing that is done here keeps them waiting.
+    // Health probes have their own port and thread, so work on this thread cannot delay them.
     const health = await openHealth(config, sources, hosts, () => ({
       live: door.live(),
       ready: door.ready(),
@@ -58,7 +58,7 @@ export async function openGround(options: RunOptions): Promise<Ground> {
     stops.push(health.close)
 
     const native = await import('../native/give-back.ts').catch(() => null)
-    if (native !== null) stops.push(native.giveBackMemory())
+    if (native !== null) stops.push(native.startMemoryTrimming())
     return { networkKey, tls, door, health, close }
   } catch (error) {
     await close()

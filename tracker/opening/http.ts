@@ -1,20 +1,20 @@
-// The HTTP port with all that stands behind it: the log for publications, the thread that lists swarms,
-// what tokens allow, and the front end of browsers, which takes over WebSockets. Refuses: to end the
-// replica if that thread ends, and to stop one front end without the other.
+// Opens the HTTP port and wires up its services: publishing through the Raft log, the swarm listing thread,
+// token permissions, and the WebSocket front end for browsers. The HTTP and WebSocket front ends stop
+// together. A failure of the listing thread does not stop the replica.
 
 import type { MessagePort } from 'node:worker_threads'
 import type { Logger } from '@skep/cli/log.ts'
 import { endpointText } from '@skep/cli/values.ts'
 import type { TrackerConfig } from '../config/shape.ts'
 import type { Tokens } from '../control/tokens.ts'
-import type { Right } from '../http/rights.ts'
+import type { RpcPermission } from '../http/rights.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from '../http/server.ts'
 import type { WatchedKeys } from '../keys/network-key.ts'
 import { startListing } from '../listing/start.ts'
 import type { ReplicaHandle } from '../replica-thread/handle.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import { startWebFrontEnd } from '../ws/front-end.ts'
-import { appOf } from './app.ts'
+import { webUiFile } from './app.ts'
 import { Callers } from './callers.ts'
 import { Relay, type RelayOptions } from './relay.ts'
 import type { Tls } from './tls.ts'
@@ -26,32 +26,33 @@ type Options = Omit<
   readonly tls: Tls | null
   readonly controlHost: string
   readonly log: Logger
-  /** Rings of browsers' changes, and their port to the replica thread. */
+  /** Ring buffers that carry browser peers' changes to the replica thread. */
   readonly web: ProducerBuffers
   readonly relayAgents: TrackerConfig['relayAgents']
   readonly relays: MessagePort
 }
 
-/** `webCounters`: of browsers. */
+/** `webCounters` returns the WebSocket front end's counters. */
 type HttpPort = HttpFrontEnd & { warnings(): string[]; webCounters(): Record<string, number> }
 
-type Door = {
+type ControlAccess = {
   readonly keys: WatchedKeys
   readonly tokens: Pick<Tokens, 'shown'>
-  /** Of the control API. */
+  /** Port of the control API. */
   readonly port: number
 }
 
 export type Member = Awaited<ReturnType<RelayOptions['members']>>[number]
 
-/** What tokens allow, and the way from the HTTP port to the control API of any of `members`. */
-export function relayOf(
+/** Creates the token permission check and the relay from the HTTP port to the control API of any member. */
+export function createControlRelay(
   { tls, controlHost }: Pick<Options, 'tls' | 'controlHost'>,
-  { keys, tokens, port }: Door,
+  { keys, tokens, port }: ControlAccess,
   members: () => Promise<readonly Member[]>,
 ) {
   const callers = new Callers(keys, tokens)
-  const rightOf = (authorization: string, address: string): Right => callers.rightOf(authorization, address)
+  const rightOf = (authorization: string, address: string): RpcPermission =>
+    callers.rightOf(authorization, address)
   const relay = new Relay({
     ...{ tokens, rightOf, certificate: tls?.certificate ?? null, members },
     own: endpointText({ host: reachable(controlHost), port }),
@@ -59,13 +60,17 @@ export function relayOf(
   return { relay, rightOf, warnings: () => callers.warnings() }
 }
 
-/** Rejects as `startHttp`. */
+/** Starts the HTTP and WebSocket front ends. Rejects with the same errors as `startHttp`. */
 export async function openHttp(
   { log, ...options }: Options,
-  door: Door,
+  controlAccess: ControlAccess,
   replica: ReplicaHandle,
 ): Promise<HttpPort> {
-  const { relay, rightOf, warnings } = relayOf(options, door, async () => (await replica.status()).members)
+  const { relay, rightOf, warnings } = createControlRelay(
+    options,
+    controlAccess,
+    async () => (await replica.status()).members,
+  )
   const listing = startListing(replica.store, (error) =>
     log.error({ err: error }, 'the thread that lists swarms ended; the next list begins another one'),
   )
@@ -74,7 +79,7 @@ export async function openHttp(
     ...options,
     publish: replica.publish,
     list: (request) => listing.call(request),
-    app: appOf,
+    app: webUiFile,
     cluster: (request) => relay.call(request),
     rightOf,
     webSockets: web.take,
@@ -93,5 +98,5 @@ export async function openHttp(
   }
 }
 
-/** Where a server that listens on `host` answers on this machine. */
+/** Returns the local address at which a server bound to `host` can be reached. */
 const reachable = (host: string): string => (host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host)

@@ -1,13 +1,13 @@
-// The end of a process in which a file system may still owe an answer. Refuses: to wait for it.
+// Process exit that does not wait for reads on a hung file system.
 
 import { lastWords } from '@skep/cli/guard.ts'
 import { hungReads } from '@skep/cli/settled-file.ts'
 
 /**
- * Where a file system does not answer, a thread waits for it that no ordinary end of a process leaves behind:
- * then the process ends here. Else the code that it should end with is given back.
+ * Returns `code` for a normal exit. If a file read is hung, flushes the output and exits immediately instead,
+ * because a normal exit would wait for the blocked thread.
  */
-export async function leave(code: number): Promise<number> {
+export async function exitIfReadsHang(code: number): Promise<number> {
   if (hungReads() === 0) return code
   await lastWords()
   const { exitNow } = await import('../native/libc.ts')

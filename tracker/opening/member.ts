@@ -1,6 +1,5 @@
-// The time from the first line of a start to the moment that there is a member: probes and the control API
-// are answered by those who can only say what is awaited. Refuses: to hurry, and to go on when it is told to
-// stop.
+// Starts the replica thread and waits until the replica is a cluster member. Meanwhile the HTTP port and the
+// control API report what startup is waiting for. There is no timeout, but a stop request aborts the wait.
 
 import type { MessagePort } from 'node:worker_threads'
 import type { Logger } from '@skep/cli/log.ts'
@@ -8,11 +7,11 @@ import type { AccessFiles } from '../access/lists.ts'
 import type { TrackerConfig } from '../config/shape.ts'
 import { openReplica, ReplicaFailed, type ReplicaHandle } from '../replica-thread/handle.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
-import type { OpenDoor } from './door.ts'
-import { birthSettingsOf, clusterOptionsOf, controlAddressOf, whileOpening } from './parts.ts'
+import type { OpenControlListener } from './door.ts'
+import { bootstrapSettingsOf, clusterOptionsOf, controlAddressOf, whileOpening } from './parts.ts'
 import { openPeersFile } from './peers-file.ts'
 import { openReplicaTls } from './replica-tls.ts'
-import { waitingRoom } from './waiting-room.ts'
+import { openStartupServer } from './waiting-room.ts'
 
 export type OpeningOptions = {
   readonly config: TrackerConfig
@@ -20,18 +19,18 @@ export type OpeningOptions = {
   readonly version: string
   readonly log: Logger
   readonly signal: AbortSignal
-  readonly door: OpenDoor
+  readonly door: OpenControlListener
   readonly control: SharedArrayBuffer
   readonly producers: readonly ProducerBuffers[]
-  /** Of browsers' front end. */
+  /** Message port to the WebSocket front end. */
   readonly relays: MessagePort
-  /** They are in force before anybody is answered. */
+  /** Access lists, which are applied before any client is served. */
   readonly lists: AccessFiles
 }
 
 /**
- * `httpPort`: the one to take; another than the configured one if any free one was asked for. Rejects:
- * ReplicaFailed, HttpOpenError.
+ * Resolves once the replica is a member. `httpPort` is the port to listen on, which differs from the
+ * configured one if that was 0. Rejects with ReplicaFailed or HttpOpenError.
  */
 export async function openMember(
   options: OpeningOptions,
@@ -47,31 +46,34 @@ export async function openMember(
     const until = new Date(certificates.expiresAt).toISOString()
     log.info({ until, authorities: certificates.authorities }, 'another certificate for replicas is in force')
   })
-  const room = waitingRoom({
+  const startupServer = openStartupServer({
     ...{ hosts, port: config.httpPort, awaits: () => door.awaits() },
     opened: (http) => log.info({ http, control: door.port }, `waiting: ${door.awaits()}`),
   })
-  const onNote = (sentence: string): void => {
-    door.note(sentence)
-    if (sentence !== '') log.info(sentence)
+  const onNote = (reason: string): void => {
+    door.note(reason)
+    if (reason !== '') log.info(reason)
   }
   const own = { version, controlAddress: controlAddressOf(config, door.port), onNote }
   const watched = { keys, introducers, certificates }
   const cluster = clusterOptionsOf(config, keys.keys, introducers?.value ?? null, certificates?.pem ?? null)
-  const birth = { birthSettings: birthSettingsOf(config), control, producers, relays, cluster }
+  const bootstrap = { birthSettings: bootstrapSettingsOf(config), control, producers, relays, cluster }
   const until = AbortSignal.any([options.signal, door.ending])
   const opening = whileOpening(until, (signal) =>
-    openReplica({ ...config, ...birth, ...own, ...watched, signal }),
-  ).then((opened) => settled(opened, options.lists, until))
-  let left = 0
-  const replica = await Promise.race([opening, room.failed]).finally(async () => {
-    left = await room.close()
+    openReplica({ ...config, ...bootstrap, ...own, ...watched, signal }),
+  ).then((opened) => withAccessLists(opened, options.lists, until))
+  let boundPort = 0
+  const replica = await Promise.race([opening, startupServer.failed]).finally(async () => {
+    boundPort = await startupServer.close()
   })
-  return { replica, httpPort: left === 0 ? config.httpPort : left }
+  return { replica, httpPort: boundPort === 0 ? config.httpPort : boundPort }
 }
 
-/** The replica once lists are in force; it is stopped where that fails, or when it is told to stop. */
-async function settled(
+/**
+ * Returns the replica once the access lists are applied. Stops it and rejects if that fails or `signal`
+ * aborts.
+ */
+async function withAccessLists(
   replica: ReplicaHandle,
   lists: AccessFiles,
   signal: AbortSignal,
@@ -89,6 +91,9 @@ async function settled(
   }
 }
 
-/** By which people call this replica, as the members agree on it; 0: not known yet. */
-export const numberOf = async ({ status }: Pick<ReplicaHandle, 'status'>): Promise<number> =>
+/**
+ * Returns this replica's member number, the short cluster-wide ID shown to users, or 0 if it is not known
+ * yet.
+ */
+export const ownMemberNumber = async ({ status }: Pick<ReplicaHandle, 'status'>): Promise<number> =>
   (await status()).members.find((m) => m.self)?.number ?? 0

@@ -1,5 +1,5 @@
-// From options to what each part is given, and what a person should know about the difference.
-// Refuses: starting anything.
+// Derives each component's options from the configuration, and produces warnings where the effective setup
+// differs from it.
 
 import { closeSync } from 'node:fs'
 import { networkInterfaces, totalmem } from 'node:os'
@@ -18,24 +18,31 @@ import { type ProducerBuffers, producerBuffers } from '../threads/producer.ts'
 import { Control, controlBuffer } from '../threads/state.ts'
 import { createEventFd, nativeUdp, type UdpWorkers } from '../udp/start.ts'
 
-/** Changes of one front end that may wait for their commit; a power of two. */
-const PARKED_MOST = 32_768
-/** Refreshes of one front end that may wait for the replica thread; a power of two. */
-const TOUCHES_MOST = 65_536
-/** Requests of the HTTP front end that may wait for a leader. */
-const HTTP_WAITING_MOST = 4096
+/** Maximum number of uncommitted changes per front end. Must be a power of two. */
+const MAX_PENDING_COMMITS = 32_768
+/** Maximum number of refreshes that a front end can queue for the replica thread. Must be a power of two. */
+const MAX_QUEUED_REFRESHES = 65_536
+/** Maximum number of HTTP requests that may wait for a leader. */
+const MAX_HTTP_WAITING = 4096
 
-/** `--udp-engine mmsg` where that is not to be had. */
-export class EngineMissing extends Error {}
+/** Thrown if `--udp-engine mmsg` is requested but not available. */
+export class UdpEngineUnavailable extends Error {}
 
-/** Changes of browsers that may wait for their commit, and refreshes of them; powers of two. */
-const WEB_PARKED_MOST = 8192
-const WEB_TOUCHES_MOST = 16_384
+/**
+ * Limits on uncommitted changes and queued refreshes for the WebSocket front end. Both must be powers of two.
+ */
+const MAX_WEB_PENDING_COMMITS = 8192
+const MAX_WEB_QUEUED_REFRESHES = 16_384
 
-/** What all threads share: a few control words, and three rings for each front end, and a port for relays. */
+/**
+ * Allocates what the threads share: the control words, three ring buffers per front end, and a message
+ * channel for WebRTC signaling.
+ */
 export async function sharedMemoryOf(config: TrackerConfig) {
   if (config.udpEngine === 'mmsg' && !(await nativeUdp()))
-    throw new EngineMissing('batched system calls are not to be had on this machine: use --udp-engine auto')
+    throw new UdpEngineUnavailable(
+      'batched system calls are not to be had on this machine: use --udp-engine auto',
+    )
   const useDgram = config.udpEngine === 'dgram'
   const buffer = controlBuffer()
   const control = new Control(buffer)
@@ -43,9 +50,9 @@ export async function sharedMemoryOf(config: TrackerConfig) {
   control.setIdGraceWindows(Math.ceil((config.idGraceSeconds * 1000) / WINDOW_MS))
   const workers: ProducerBuffers[] = []
   while (workers.length < config.udpWorkers)
-    workers.push(producerBuffers(PARKED_MOST, TOUCHES_MOST, await createEventFd(useDgram)))
-  const producer = producerBuffers(PARKED_MOST, TOUCHES_MOST)
-  const web = producerBuffers(WEB_PARKED_MOST, WEB_TOUCHES_MOST)
+    workers.push(producerBuffers(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES, await createEventFd(useDgram)))
+  const producer = producerBuffers(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES)
+  const web = producerBuffers(MAX_WEB_PENDING_COMMITS, MAX_WEB_QUEUED_REFRESHES)
   const { port1, port2 } = new MessageChannel()
   const close = (): void => {
     for (const { eventFd } of workers) if (eventFd >= 0) closeSync(eventFd)
@@ -53,13 +60,13 @@ export async function sharedMemoryOf(config: TrackerConfig) {
   return { buffer, control, workers, main: { producer, web, relays: port1 }, relays: port2, useDgram, close }
 }
 
-/** The addresses to listen on: `::` is left out where nobody asked for it and the machine has no IPv6. */
+/** Returns the addresses to listen on. The default `::` is omitted if the machine has no IPv6 address. */
 export function hostsOf(config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>): readonly string[] {
   if (sources.get('hosts') !== 'default') return config.hosts
-  const speaksIpv6 = Object.values(networkInterfaces()).some((list) =>
+  const hasIpv6 = Object.values(networkInterfaces()).some((list) =>
     list?.some(({ family }) => family === 'IPv6'),
   )
-  return config.hosts.filter((host) => speaksIpv6 || !host.includes(':'))
+  return config.hosts.filter((host) => hasIpv6 || !host.includes(':'))
 }
 
 export const udpOptionsOf = (
@@ -69,7 +76,7 @@ export const udpOptionsOf = (
 ) => ({
   producers,
   port: config.udpPort,
-  proxied: proxiedPlaceOf(config, sources),
+  proxied: proxiedEndpointOf(config, sources),
   limits: {
     parkForMs: config.parkForMs,
     answerBytes: config.udpAnswerBytes,
@@ -79,8 +86,11 @@ export const udpOptionsOf = (
   },
 })
 
-/** The port for proxies: one that was asked for must be had, the usual one gives way. */
-const proxiedPlaceOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) =>
+/**
+ * Returns the UDP endpoint for proxies, or null if it is disabled. It is optional unless it was configured
+ * explicitly.
+ */
+const proxiedEndpointOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) =>
   config.proxiedUdpPort === 0
     ? null
     : {
@@ -100,7 +110,7 @@ export const udpWarnings = (
   ...proxiedWarnings(config, udp.ports.proxiedUdp),
 ]
 
-/** Whoever runs it must know what no longer protects the port. */
+/** Returns warnings about AF_XDP, including that it bypasses the firewall. */
 const xdpWarnings = (config: TrackerConfig, { queues, faults }: UdpWorkers['xdp'], why: string): string[] =>
   config.udpEngine !== 'xdp'
     ? []
@@ -127,9 +137,7 @@ const proxiedWarnings = (config: TrackerConfig, port: number): string[] =>
           'none is served, nor the multicast sidecar; --proxied-udp-port gives them another one',
       ]
 
-/**
- * What a replica with others beside it is told of them; null: it is alone, and opens no port for replicas.
- */
+/** Returns the cluster options, or null for a standalone replica, which opens no replica port. */
 export const clusterOptionsOf = (
   config: TrackerConfig,
   networkKeys: readonly string[],
@@ -151,7 +159,7 @@ export const clusterOptionsOf = (
         promotes: true,
       }
 
-/** Names by which others may ask for the control API, beside the machine's own. */
+/** Returns the host names that the control API accepts in addition to the machine's own. */
 export const controlNamesOf = (config: TrackerConfig): string[] => {
   const address = addressOf(replicaAddressOf(config) ?? '')
   return [config.name, ...(address === null ? [] : [address.host])]
@@ -159,7 +167,10 @@ export const controlNamesOf = (config: TrackerConfig): string[] => {
 
 const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
 
-/** Where others reach the control API, host:port; '': it is on loopback, and they are elsewhere. */
+/**
+ * Returns the control API's advertised host:port. Returns '' if the host is unknown, or if the API listens on
+ * loopback while the replica address is not loopback.
+ */
 export function controlAddressOf(config: TrackerConfig, port: number): string {
   const { controlHost } = config
   const known = addressOf(replicaAddressOf(config) ?? '')?.host ?? ''
@@ -168,7 +179,10 @@ export function controlAddressOf(config: TrackerConfig, port: number): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
-/** Opens with a signal that only counts until it is open: afterwards a stop is in order. */
+/**
+ * Calls `open` with a signal that follows `signal` only until `open` settles. A later stop is then graceful
+ * instead of an abort.
+ */
 export async function whileOpening<T>(
   signal: AbortSignal,
   open: (until: AbortSignal) => Promise<T>,
@@ -186,13 +200,13 @@ export async function whileOpening<T>(
 }
 
 export const httpLimitsOf = (config: TrackerConfig) => ({
-  maxWaiting: HTTP_WAITING_MOST,
+  maxWaiting: MAX_HTTP_WAITING,
   maxConnections: config.maxHttpConnections,
   minIntervalSeconds: config.intervalMinSeconds,
 })
 
-/** The settings that options seed at the birth of a cluster. */
-export const birthSettingsOf = (config: TrackerConfig): Settings => ({
+/** Returns the initial cluster settings, which the options supply at bootstrap. */
+export const bootstrapSettingsOf = (config: TrackerConfig): Settings => ({
   intervalSeconds: config.intervalSeconds,
   intervalMaxSeconds: config.intervalMaxSeconds,
   numwantDefault: config.numwantDefault,
@@ -203,19 +217,22 @@ export const birthSettingsOf = (config: TrackerConfig): Settings => ({
   tickets: config.tickets,
 })
 
-/** Options of a later start that say something else than the log: the log wins. */
-export function birthWarnings(
+/**
+ * Returns warnings about options that differ from the replicated settings, which take precedence, and about a
+ * memory limit above the machine's RAM.
+ */
+export function bootstrapWarnings(
   config: TrackerConfig,
   sources: ReadonlyMap<ConfigKey, Source>,
   store: Store,
 ): string[] {
   const warnings: string[] = []
-  const inForce = store.settings
-  const wanted = birthSettingsOf(config)
+  const active = store.settings
+  const wanted = bootstrapSettingsOf(config)
   for (const key of Object.keys(wanted) as (keyof Settings)[])
-    if (sources.get(key) !== 'default' && wanted[key] !== inForce[key] && inForce.intervalSeconds > 0)
+    if (sources.get(key) !== 'default' && wanted[key] !== active[key] && active.intervalSeconds > 0)
       warnings.push(
-        `--${OPTIONS[key].flag} says ${wanted[key]}, the cluster's log ${inForce[key]}: the log wins; change it with skep ctl settings set`,
+        `--${OPTIONS[key].flag} says ${wanted[key]}, the cluster's log ${active[key]}: the log wins; change it with skep ctl settings set`,
       )
   if (sources.get('peerDetails') !== 'default' && config.peerDetails !== store.buffers.limits.details)
     warnings.push('--peer-details differs from what this cluster was born with; what it was born with stays')
@@ -227,10 +244,10 @@ export function birthWarnings(
 }
 
 function bufferWarnings(config: TrackerConfig, granted: readonly number[]): string[] {
-  const least = Math.min(...granted)
-  if (least >= config.udpReceiveBufferBytes) return []
+  const smallest = Math.min(...granted)
+  if (smallest >= config.udpReceiveBufferBytes) return []
   return [
-    `the UDP receive buffer is ${showBytes(least)}, ${showBytes(config.udpReceiveBufferBytes)} were asked for: ` +
+    `the UDP receive buffer is ${showBytes(smallest)}, ${showBytes(config.udpReceiveBufferBytes)} were asked for: ` +
       `datagrams are lost in bursts. Raise it with: sysctl -w net.core.rmem_max=${config.udpReceiveBufferBytes}`,
   ]
 }

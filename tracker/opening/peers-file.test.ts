@@ -1,16 +1,16 @@
-// What stands in a peers file, and every way to write it wrongly: the sentence names file and place.
+// Tests peers file parsing. Errors must name the file and the offending entry.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { readPeers } from './peers-file.ts'
 
-test('addresses, with or without names', () => {
+test('parses addresses with and without names', () => {
   const text =
     '["10.0.0.1:5560", {"name": "r1", "address": "[fd00::1]:5560"}, {"address": "r2.example:5560"}]'
   assert.deepEqual(readPeers(text, 'p'), ['10.0.0.1:5560', '[fd00::1]:5560', 'r2.example:5560'])
 })
 
-for (const [text, sentence] of [
+for (const [text, expectedError] of [
   ['', /peers file p: this is no JSON: /],
   ['["10.0.0.1:5560",\n  10]]', /no JSON: .*line 2 column \d+/],
   ['{"peers": []}', /an array is needed, such as/],
@@ -25,6 +25,6 @@ for (const [text, sentence] of [
   ['["a:1", "b:1", {"address": "a:1"}]', /entry 3: a:1 stands there twice/],
   [JSON.stringify(Array.from({ length: 65 }, (_, i) => `h${i}:1`)), /65 entries, 64 are the most/],
 ] as const)
-  test(`refused: ${text.slice(0, 40)}`, () => {
-    assert.throws(() => readPeers(text, 'p'), sentence)
+  test(`rejects ${text.slice(0, 40)}`, () => {
+    assert.throws(() => readPeers(text, 'p'), expectedError)
   })

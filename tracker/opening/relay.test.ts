@@ -1,4 +1,4 @@
-// Who may ask the control API through the HTTP port, and which replica answers.
+// Tests authorization and routing of control API calls relayed through the HTTP port.
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
@@ -8,7 +8,7 @@ import { parseAddress } from '../http/address.ts'
 import type { CallRequest } from '../http/service.ts'
 import { Relay } from './relay.ts'
 
-type Asked = {
+type CallOptions = {
   readonly token: string
   readonly call?: string
   readonly from?: string
@@ -16,7 +16,7 @@ type Asked = {
   readonly fields?: Readonly<Record<string, string>>
 }
 
-/** Two replicas with a control API each; r0 relays. */
+/** Starts two replicas with a control API each, and a relay on r0. */
 async function relayed(t: TestContext) {
   const [r0, r1] = [await world(t, { status: { name: 'r0' } }), await world(t, { status: { name: 'r1' } })]
   const tokens = new Map<string, string>()
@@ -37,7 +37,13 @@ async function relayed(t: TestContext) {
     certificate: null,
   })
   t.after(() => relay.stop())
-  const ask = async ({ token, call = 'Status', from = '127.0.0.1', secure = false, fields = {} }: Asked) => {
+  const ask = async ({
+    token,
+    call = 'Status',
+    from = '127.0.0.1',
+    secure = false,
+    fields = {},
+  }: CallOptions) => {
     const all = { 'content-type': 'application/json', host: 'tracker.example:8168', ...fields }
     const request: CallRequest = {
       ...{ httpVersion: '1.1', method: 'POST', path: `/skep.cluster.v1.Cluster/${call}`, secure },
@@ -51,17 +57,17 @@ async function relayed(t: TestContext) {
   return { ask, r0, r1 }
 }
 
-test('this replica answers, or the member that is named; one that is gone is said to be', async (t) => {
+test('routes to this replica or the named member, and reports unreachable or unknown members', async (t) => {
   const { ask } = await relayed(t)
   assert.equal((await ask({ token: 'anna' })).said.name, 'r0')
   assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r0' } })).said.name, 'r0')
-  // It is another cluster's here, and judges the token itself.
+  // In this test r1 belongs to another cluster, so it rejects the token.
   assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r1' } })).status, 401)
   assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r2' } })).said.code, 'unavailable')
   assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r9' } })).said.code, 'not_found')
 })
 
-test('a token may do what its role allows, and the audit says for whom it was relayed', async (t) => {
+test("enforces the token's role and audits the original client address", async (t) => {
   const { ask, r0 } = await relayed(t)
   assert.equal((await ask({ token: 'anna', call: 'Stop' })).said.code, 'permission_denied')
   assert.equal((await ask({ token: 'otto', call: 'Stop', from: '192.0.2.7', secure: true })).status, 200)
@@ -74,22 +80,22 @@ test('a token may do what its role allows, and the audit says for whom it was re
   )
 })
 
-test('nobody asks in the clear from elsewhere, by the root token, or from a page of another origin', async (t) => {
+test('rejects remote plaintext calls, the root token, unknown tokens and cross-origin calls', async (t) => {
   const { ask } = await relayed(t)
-  const refused = async (asked: Asked): Promise<string | undefined> => {
-    const { status, said } = await ask(asked)
+  const rejectionMessage = async (callOptions: CallOptions): Promise<string | undefined> => {
+    const { status, said } = await ask(callOptions)
     assert.ok(status >= 400)
     return said.message
   }
-  assert.match((await refused({ token: 'otto', from: '192.0.2.7' }))!, /by https only/)
+  assert.match((await rejectionMessage({ token: 'otto', from: '192.0.2.7' }))!, /by https only/)
   assert.match(
-    (await refused({ token: 'otto', fields: { 'x-forwarded-for': '192.0.2.7' } }))!,
+    (await rejectionMessage({ token: 'otto', fields: { 'x-forwarded-for': '192.0.2.7' } }))!,
     /by https only/,
   )
-  assert.match((await refused({ token: ROOT }))!, /network key/)
-  assert.match((await refused({ token: 'nobody' }))!, /skep ctl token add/)
+  assert.match((await rejectionMessage({ token: ROOT }))!, /network key/)
+  assert.match((await rejectionMessage({ token: 'nobody' }))!, /skep ctl token add/)
   assert.match(
-    (await refused({ token: 'otto', fields: { origin: 'http://evil.example' } }))!,
+    (await rejectionMessage({ token: 'otto', fields: { origin: 'http://evil.example' } }))!,
     /other origins/,
   )
   assert.equal((await ask({ token: 'otto', fields: { origin: 'http://tracker.example:8168' } })).status, 200)

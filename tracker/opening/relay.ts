@@ -1,37 +1,39 @@
-// The control API at the HTTP port, for pages: each call goes on to the control API of this replica, or of
-// the member that it names, with its caller's own token, by which it is judged there. Refuses: callers whose
-// words could be read on their way, tokens made from the network key, and pages of other origins.
+// Relays control API calls from the web UI through the HTTP port. Each call is forwarded with the caller's
+// token to this replica's control API, or to that of the member it names, which authorizes it. Rejects
+// plaintext calls from other machines, tokens derived from the network key, and cross-origin requests.
 
 import { Agent, type IncomingMessage, request as requestPlain } from 'node:http'
 import { request as requestSecure } from 'node:https'
 import type { WatchedCertificate } from '@skep/cli/certificates.ts'
 import { pinnedAgent } from '@skep/cli/pinned.ts'
 import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/relaying.ts'
-import { shownToken } from '../control/guard.ts'
+import { parseBearerToken } from '../control/guard.ts'
 import { ROOT, type Tokens } from '../control/tokens.ts'
 import { addressText } from '../http/address.ts'
-import type { Right } from '../http/rights.ts'
-import { type CallAnswer, type CallRequest, faultAnswer } from '../http/service.ts'
+import type { RpcPermission } from '../http/rights.ts'
+import { type CallRequest, type CallResponse, errorCallResponse } from '../http/service.ts'
 
-/** Calls under way at once: fewer than the control API takes, so that `skep ctl` finds room there. */
-const CALLS_MOST = 40
-/** A connection that is not used is closed after this, milliseconds: before the other side does it. */
+/**
+ * Maximum number of concurrent calls. It is below the control API's limit, to leave capacity for `skep ctl`.
+ */
+const MAX_CONCURRENT_CALLS = 40
+/** Idle timeout of outgoing connections. It is shorter than the server's, so that this side closes first. */
 const IDLE_MS = 30_000
 const LOOPBACK = /^127\.|^::1$/
-/** What of a request is for the control API. */
-const HANDED_ON = /^(authorization|content-type|accept|connect-.*|x-grpc-web|grpc-timeout)$/
-const STREAMS = /^application\/(connect\+|grpc-web)/
+/** Request headers that are forwarded to the control API. */
+const FORWARDED_HEADERS = /^(authorization|content-type|accept|connect-.*|x-grpc-web|grpc-timeout)$/
+const STREAMING_CONTENT_TYPES = /^application\/(connect\+|grpc-web)/
 
 type Member = { readonly name: string; readonly self: boolean; readonly controlAddress: string }
 
 export type RelayOptions = {
   readonly tokens: Pick<Tokens, 'shown'>
-  /** Also counts wrong tokens by address. */
-  readonly rightOf: (authorization: string, address: string) => Right
-  /** Of this replica's control API, host:port. */
+  /** Returns a token's permission, and counts invalid tokens per address. */
+  readonly rightOf: (authorization: string, address: string) => RpcPermission
+  /** host:port of this replica's control API. */
   readonly own: string
   readonly members: () => Promise<readonly Member[]>
-  /** Members on other machines are asked by TLS then, and have to show the same certificate. */
+  /** If set, members on other machines are called over TLS and must present this same certificate. */
   readonly certificate: Pick<WatchedCertificate, 'pem'> | null
 }
 
@@ -39,7 +41,7 @@ export class Relay {
   private readonly o: RelayOptions
   private readonly plain = new Agent({ keepAlive: true, timeout: IDLE_MS })
   private readonly secure: Agent | null
-  private now = 0
+  private inFlight = 0
 
   constructor(options: RelayOptions) {
     this.o = options
@@ -50,17 +52,21 @@ export class Relay {
         : pinnedAgent(() => [certificate.pem.cert], { keepAlive: true, timeout: IDLE_MS })
   }
 
-  /** Never rejects. */
-  async call(request: CallRequest): Promise<CallAnswer> {
-    const refused = this.refusal(request)
-    if (refused !== null) return refused
-    if (this.now >= CALLS_MOST)
-      return faultAnswer(429, 'resource_exhausted', `${CALLS_MOST} calls are under way: wait for one`)
-    const name = fieldOf(request, MEMBER_HEADER)
-    const place = name === '' ? this.o.own : await this.placeOf(name)
-    if (typeof place !== 'string') return place
-    this.now++
-    return await this.ask(place, request, () => this.now--)
+  /** Forwards one call. Failures become error responses, so it never rejects. */
+  async call(request: CallRequest): Promise<CallResponse> {
+    const rejection = this.checkAccess(request)
+    if (rejection !== null) return rejection
+    if (this.inFlight >= MAX_CONCURRENT_CALLS)
+      return errorCallResponse(
+        429,
+        'resource_exhausted',
+        `${MAX_CONCURRENT_CALLS} calls are under way: wait for one`,
+      )
+    const name = headerOf(request, MEMBER_HEADER)
+    const endpoint = name === '' ? this.o.own : await this.endpointOf(name)
+    if (typeof endpoint !== 'string') return endpoint
+    this.inFlight++
+    return await this.forward(endpoint, request, () => this.inFlight--)
   }
 
   stop(): void {
@@ -68,23 +74,23 @@ export class Relay {
     this.secure?.destroy()
   }
 
-  /** Null: it may go on. */
-  private refusal(request: CallRequest): CallAnswer | null {
+  /** Returns an error response if the call is not allowed, or null if it may be forwarded. */
+  private checkAccess(request: CallRequest): CallResponse | null {
     const address = request.asker === null ? '' : addressText(request.asker)
-    // A proxy on this machine may have brought it from anywhere.
-    const proxied = fieldOf(request, 'x-forwarded-for') !== '' || fieldOf(request, 'forwarded') !== ''
+    // A request from a local proxy may have originated anywhere.
+    const proxied = headerOf(request, 'x-forwarded-for') !== '' || headerOf(request, 'forwarded') !== ''
     if (request.secure !== true && (proxied || !LOOPBACK.test(address)))
       return denied('from other machines the cluster is asked by https only')
-    const origin = fieldOf(request, 'origin')
-    const host = fieldOf(request, 'host') || fieldOf(request, ':authority')
+    const origin = headerOf(request, 'origin')
+    const host = headerOf(request, 'host') || headerOf(request, ':authority')
     if (origin !== '' && URL.parse(origin)?.host !== host)
       return denied('web pages of other origins may not ask the control API')
-    const authorization = fieldOf(request, 'authorization')
-    const shown = this.o.tokens.shown(shownToken(authorization) ?? '')
+    const authorization = headerOf(request, 'authorization')
+    const shown = this.o.tokens.shown(parseBearerToken(authorization) ?? '')
     if (shown === null) {
       if (this.o.rightOf(authorization, address) === 'wrong again')
-        return faultAnswer(429, 'resource_exhausted', 'too many wrong tokens from your address')
-      return faultAnswer(
+        return errorCallResponse(429, 'resource_exhausted', 'too many wrong tokens from your address')
+      return errorCallResponse(
         401,
         'unauthenticated',
         'the cluster is shown to who has a token: skep ctl token add',
@@ -95,56 +101,65 @@ export class Relay {
         'a token made from the network key opens everything for ever and is not taken here: skep ctl token add makes one for a person',
       )
     if (request.method === 'POST') return null
-    return faultAnswer(405, 'unimplemented', 'calls are made by POST')
+    return errorCallResponse(405, 'unimplemented', 'calls are made by POST')
   }
 
-  private async placeOf(name: string): Promise<string | CallAnswer> {
+  private async endpointOf(name: string): Promise<string | CallResponse> {
     const members = await this.o.members().catch(() => [])
     const member = members.find((each) => each.name === name)
-    if (member === undefined) return faultAnswer(404, 'not_found', `there is no member ${name}`)
+    if (member === undefined) return errorCallResponse(404, 'not_found', `there is no member ${name}`)
     if (member.self) return this.o.own
     if (member.controlAddress !== '') return member.controlAddress
-    return faultAnswer(503, 'unavailable', `${name} has not said where its control API is reached from here`)
+    return errorCallResponse(
+      503,
+      'unavailable',
+      `${name} has not said where its control API is reached from here`,
+    )
   }
 
-  private ask(place: string, request: CallRequest, done: () => void): Promise<CallAnswer> {
-    const { hostname, port } = new URL(`http://${place}`)
+  private forward(endpoint: string, request: CallRequest, done: () => void): Promise<CallResponse> {
+    const { hostname, port } = new URL(`http://${endpoint}`)
     const host = hostname.replace(/^\[(.*)\]$/, '$1')
-    const headers = Object.fromEntries(request.fields.filter(([name]) => HANDED_ON.test(name)))
+    const headers = Object.fromEntries(request.fields.filter(([name]) => FORWARDED_HEADERS.test(name)))
     if (request.asker !== null) headers[RELAYED_HEADER] = addressText(request.asker)
     const { path, body, signal } = request
-    const away = this.secure !== null && !LOOPBACK.test(host) && host !== 'localhost'
-    const agent = away ? this.secure! : this.plain
-    const { promise, resolve } = Promise.withResolvers<CallAnswer>()
-    const asking = (away ? requestSecure : requestPlain)(
+    const useTls = this.secure !== null && !LOOPBACK.test(host) && host !== 'localhost'
+    const agent = useTls ? this.secure! : this.plain
+    const { promise, resolve } = Promise.withResolvers<CallResponse>()
+    const upstream = (useTls ? requestSecure : requestPlain)(
       { host, port, path, method: 'POST', headers, agent, signal },
-      (response) => resolve(answerOf(response)),
+      (response) => resolve(toCallResponse(response)),
     )
-    asking.once('close', done)
-    asking.on('error', ({ message }) =>
-      resolve(faultAnswer(503, 'unavailable', `the control API at ${place} does not answer: ${message}`)),
+    upstream.once('close', done)
+    upstream.on('error', ({ message }) =>
+      resolve(
+        errorCallResponse(503, 'unavailable', `the control API at ${endpoint} does not answer: ${message}`),
+      ),
     )
-    asking.end(body)
+    upstream.end(body)
     return promise
   }
 }
 
-const denied = (message: string): CallAnswer => faultAnswer(403, 'permission_denied', message)
+const denied = (message: string): CallResponse => errorCallResponse(403, 'permission_denied', message)
 
-const fieldOf = ({ fields }: CallRequest, name: string): string =>
+const headerOf = ({ fields }: CallRequest, name: string): string =>
   fields.find((each) => each[0] === name)?.[1] ?? ''
 
-async function answerOf(response: IncomingMessage): Promise<CallAnswer> {
+async function toCallResponse(response: IncomingMessage): Promise<CallResponse> {
   const type = response.headers['content-type'] ?? ''
   const header = new Headers({ 'content-type': type, 'cache-control': 'no-store' })
-  const answer = { status: response.statusCode ?? 502, header, trailer: null }
-  const pieces = piecesOf(response)
-  if (STREAMS.test(type)) return { ...answer, body: pieces }
-  return { ...answer, body: Buffer.concat(await Array.fromAsync(pieces)) }
+  const head = { status: response.statusCode ?? 502, header, trailer: null }
+  const chunks = chunksOf(response)
+  if (STREAMING_CONTENT_TYPES.test(type)) return { ...head, body: chunks }
+  return { ...head, body: Buffer.concat(await Array.fromAsync(chunks)) }
 }
 
-/** A member that ends leaves its stream without an end, by which clients know it. */
-async function* piecesOf(response: IncomingMessage): AsyncGenerator<Uint8Array<ArrayBuffer>> {
+/**
+ * Yields the response body. If the member goes away, the stream just stops, and clients detect the missing
+ * end-of-stream message.
+ */
+async function* chunksOf(response: IncomingMessage): AsyncGenerator<Uint8Array<ArrayBuffer>> {
   try {
     yield* response as AsyncIterable<Buffer<ArrayBuffer>>
   } catch {

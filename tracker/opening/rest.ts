@@ -1,94 +1,97 @@
-// The HTTP port of a replica that was stopped and can be started again: the page and its calls, probes, and a
-// clear refusal for everybody who announces. Refuses: to keep the table for it; it has an empty one.
+// Standby mode: the HTTP port of a replica that was stopped and can be started again. It serves the web UI,
+// relayed control API calls and health probes, and responds to announces with an error. The swarm table is
+// replaced by an empty placeholder.
 
-import type { Asked } from '../control/cluster.ts'
+import type { LifecycleRequest } from '../control/cluster.ts'
 import { type HttpFrontEnd, startHttp } from '../http/server.ts'
-import { faultAnswer } from '../http/service.ts'
+import { errorCallResponse } from '../http/service.ts'
 import { allocate, limitsFor } from '../swarm/layout.ts'
 import { producerBuffers } from '../threads/producer.ts'
 import { Control, controlBuffer, STOPPING } from '../threads/state.ts'
-import { appOf } from './app.ts'
-import type { Ground, RunOptions } from './ground.ts'
-import { type Member, relayOf } from './http.ts'
+import { webUiFile } from './app.ts'
+import type { BaseServices, RunOptions } from './ground.ts'
+import { createControlRelay, type Member } from './http.ts'
 import { httpLimitsOf } from './parts.ts'
 
-/** None of it is ever touched. */
+/** Size of the placeholder table, which is never accessed. */
 const TABLE_BYTES = 1024 * 1024
-/** Changes that may wait: there are none. */
+/** Capacity of the placeholder ring buffers, which stay empty. */
 const RING = 64
 
-/** What it had when it was stopped. */
-type Had = {
+/** The replica's state at the time it stopped. */
+type LastRunState = {
   readonly members: readonly Member[]
-  /** Ports. Where any free one was asked for, they stay its own. */
+  /** The bound UDP and HTTP ports. A port that was configured as 0 keeps its number across the restart. */
   readonly udp: number
   readonly http: number
-  /** Where it answered by HTTP: another address may turn out to be none of this machine. */
+  /**
+   * The addresses that the HTTP port was bound to. Other configured addresses may not exist on this machine.
+   */
   readonly hosts: readonly string[]
 }
 
-/** `T`: a replica that runs. */
-export type Resting<T> = {
-  readonly asked: Promise<Asked>
-  /** A part of what still stands has ended. */
+/** A replica in standby. `T` is the type of a running replica. */
+export type StandbyReplica<T> = {
+  readonly asked: Promise<LifecycleRequest>
+  /** Resolves if one of the remaining listeners fails. */
   readonly failed: Promise<Error>
-  /** As it is set up now. Rejects with why it does not start; then it rests on. */
+  /** Starts the replica with the current configuration. On failure, rejects and stays in standby. */
   start(): Promise<T>
   stop(): Promise<void>
 }
 
-export async function rest<T>(
-  ground: Ground,
+export async function enterStandby<T>(
+  baseServices: BaseServices,
   options: RunOptions,
-  had: Had,
+  lastRun: LastRunState,
   start: () => Promise<T>,
-): Promise<Resting<T>> {
-  const { door, health } = ground
+): Promise<StandbyReplica<T>> {
+  const { door, health } = baseServices
   door.rest('')
-  let page = await openPage(ground, options, had)
+  let standbyHttp = await openStandbyHttp(baseServices, options, lastRun)
   return {
     get asked() {
       return door.asked
     },
     get failed() {
-      return Promise.race([page.failed, health.failed])
+      return Promise.race([standbyHttp.failed, health.failed])
     },
     async start() {
-      await page.stop()
-      options.setup.settle(had)
+      await standbyHttp.stop()
+      options.setup.settle(lastRun)
       try {
         return await start()
       } catch (error) {
         door.rest((error as Error).message)
-        page = await openPage(ground, options, had)
+        standbyHttp = await openStandbyHttp(baseServices, options, lastRun)
         throw error
       }
     },
     async stop() {
-      await page.stop()
-      await ground.close()
+      await standbyHttp.stop()
+      await baseServices.close()
     },
   }
 }
 
-/** Rejects: HttpOpenError. */
-async function openPage(
-  { door, tls }: Ground,
+/** Starts the standby HTTP server. Rejects with HttpOpenError. */
+async function openStandbyHttp(
+  { door, tls }: BaseServices,
   { setup, version, log }: RunOptions,
-  { members, http: port, hosts }: Had,
+  { members, http: port, hosts }: LastRunState,
 ): Promise<Pick<HttpFrontEnd, 'failed' | 'stop'>> {
   const { config } = setup
   const control = controlBuffer()
   new Control(control).setState(STOPPING)
-  const { relay, rightOf } = relayOf({ ...config, tls }, door, async () => members)
+  const { relay, rightOf } = createControlRelay({ ...config, tls }, door, async () => members)
   const http = await startHttp({
     ...{ ...config, ...httpLimitsOf(config), hosts, port, udpPort: 0 },
     ...{ version, tls, control, rightOf },
     store: allocate(limitsFor(TABLE_BYTES, false), true),
     producer: producerBuffers(RING, RING),
     publish: async () => 'refused',
-    list: async () => faultAnswer(503, 'unavailable', door.awaits()),
-    app: appOf,
+    list: async () => errorCallResponse(503, 'unavailable', door.awaits()),
+    app: webUiFile,
     cluster: (request) => relay.call(request),
     stats: () => ({}),
     metricsText: async () => '',

@@ -1,11 +1,11 @@
-// Saves by the clock into real folders: which files stay, and what becomes of a folder that takes none.
+// Tests periodic backups on a real file system: retention, and an unusable backup directory.
 
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { fileNameOf, outdated, type Saves, startSaves } from './saves.ts'
+import { backupFileName, expiredBackups, type PeriodicBackups, startPeriodicBackups } from './saves.ts'
 
 const log = { info: () => {}, warn: () => {} }
 
@@ -15,8 +15,10 @@ function folder(t: TestContext): string {
   return path
 }
 
-/** `saved(n)` resolves once the save before number n is done with. */
-function world(t: TestContext, saveTo: string, saveKeep = 2) {
+/**
+ * Starts backups of a fake replica. `saved(n)` resolves when backup n starts, so backup n - 1 has finished.
+ */
+function setUp(t: TestContext, saveTo: string, saveKeep = 2) {
   let count = 0
   const waiting = new Map<number, () => void>()
   const replica = {
@@ -32,7 +34,7 @@ function world(t: TestContext, saveTo: string, saveKeep = 2) {
       }
     },
   }
-  const saves: Saves = startSaves(
+  const saves: PeriodicBackups = startPeriodicBackups(
     { name: 'r0', saveTo, saveEveryMs: 1, saveKeep, saveDropAfterMs: Number.POSITIVE_INFINITY },
     replica,
     () => true,
@@ -42,8 +44,8 @@ function world(t: TestContext, saveTo: string, saveKeep = 2) {
   return { saves, saved: (n: number) => new Promise<void>((resolve) => waiting.set(n, resolve)) }
 }
 
-test('names sort by time, and the newest of this replica stay, whatever the clock says of the one just written', () => {
-  const at = (minute: number, name = 'r0') => fileNameOf(name, Date.UTC(2026, 0, 31, 12, minute))
+test("file names sort by time; retention keeps this replica's newest backups and the one just written", () => {
+  const at = (minute: number, name = 'r0') => backupFileName(name, Date.UTC(2026, 0, 31, 12, minute))
   assert.equal(at(5), '20260131T120500Z-r0.skep')
   const files = [
     at(3),
@@ -55,24 +57,28 @@ test('names sort by time, and the newest of this replica stay, whatever the cloc
     `${at(0, 'r1')}.part`,
     at(0, 'x-r0'),
   ]
-  assert.deepEqual(outdated(files, 'r0', at(3), 2), [at(1), `${at(0)}.part`])
-  assert.deepEqual(outdated(files, 'r0', at(1), 2), [at(2), `${at(0)}.part`])
-  assert.deepEqual(outdated(files, 'r0', at(1), 1), [at(2), at(3), `${at(0)}.part`])
-  assert.deepEqual(outdated(files, 'r0', at(3), 9), [`${at(0)}.part`])
-  assert.deepEqual(outdated(files, 'r0', at(3), 9, at(2)), [at(1), `${at(0)}.part`], 'too old, though few')
-  assert.deepEqual(outdated(files, 'r0', at(1), 9, at(9)), [at(2), at(3), `${at(0)}.part`])
+  assert.deepEqual(expiredBackups(files, 'r0', at(3), 2), [at(1), `${at(0)}.part`])
+  assert.deepEqual(expiredBackups(files, 'r0', at(1), 2), [at(2), `${at(0)}.part`])
+  assert.deepEqual(expiredBackups(files, 'r0', at(1), 1), [at(2), at(3), `${at(0)}.part`])
+  assert.deepEqual(expiredBackups(files, 'r0', at(3), 9), [`${at(0)}.part`])
+  assert.deepEqual(
+    expiredBackups(files, 'r0', at(3), 9, at(2)),
+    [at(1), `${at(0)}.part`],
+    'too old, though few',
+  )
+  assert.deepEqual(expiredBackups(files, 'r0', at(1), 9, at(9)), [at(2), at(3), `${at(0)}.part`])
 })
 
-test('a folder that is not there is told and waited for; files are whole, and others are left alone', async (t) => {
+test('reports and retries a missing directory, writes complete files and ignores other files', async (t) => {
   const parent = folder(t)
   const path = join(parent, 'saves')
-  const { saves, saved } = world(t, path)
+  const { saves, saved } = setUp(t, path)
   await saved(2)
   assert.match(saves.fault(), /^saving to .*saves fails: the folder is not there$/)
   assert.deepEqual([saves.figures()?.ageSeconds, saves.figures()!.failures > 0], [null, true])
   mkdirSync(path)
   writeFileSync(join(path, 'other'), '')
-  const old = join(path, fileNameOf('r0', 0))
+  const old = join(path, backupFileName('r0', 0))
   writeFileSync(old, 'old')
   utimesSync(old, 0, 0)
   while (saves.fault() !== '') await new Promise(setImmediate)
@@ -84,7 +90,7 @@ test('a folder that is not there is told and waited for; files are whole, and ot
   assert.deepEqual([saves.figures()!.bytes! >= 6, saves.figures()!.ageSeconds! < 60], [true, true])
 })
 
-test('without a folder nothing is saved', () => {
+test('takes no backups if no directory is configured', () => {
   const options = {
     name: 'r0',
     saveTo: null,
@@ -92,6 +98,11 @@ test('without a folder nothing is saved', () => {
     saveKeep: 1,
     saveDropAfterMs: Number.POSITIVE_INFINITY,
   }
-  const saves = startSaves(options, { save: () => Promise.reject(new Error('no')) }, () => true, log)
+  const saves = startPeriodicBackups(
+    options,
+    { save: () => Promise.reject(new Error('no')) },
+    () => true,
+    log,
+  )
   assert.deepEqual([saves.figures(), saves.fault()], [null, ''])
 })

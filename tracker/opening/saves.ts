@@ -1,8 +1,9 @@
-// `--save-to`: this replica saves the table into a folder again and again, each time as a file that is whole
-// or not there, and keeps the newest ones. Each replica with the option does so for itself: its name is in
-// its files' names, so several may have one folder, and one is enough for a cluster. Refuses: to save what
-// may be old, while others cannot be asked; to delete anything before something newer is whole; and to make
-// anybody wait or end: a folder that takes nothing is told by status and metrics.
+// Periodic backups of the swarm table (`--save-to`). Each backup is written atomically, and old ones are
+// deleted only after a newer one is complete. File names include the replica's name, so replicas can share a
+// directory. One replica with the option is enough for a cluster.
+//
+// Backups are postponed while the replica is not serving, because its data may be stale. A failed backup
+// never blocks or stops the replica. It is reported in the status and metrics.
 
 import { readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -12,48 +13,50 @@ import type { TrackerConfig } from '../config/shape.ts'
 import { saveExport } from '../replica/transfer/export.ts'
 import type { ReplicaHandle } from '../replica-thread/handle.ts'
 
-/** After one that failed, at most; milliseconds. */
-const AGAIN_MS = 60_000
-/** And after one that was not begun, since this replica does not answer. */
-const LATER_MS = 5000
+/** Maximum delay before retrying a failed backup. */
+const RETRY_AFTER_FAILURE_MS = 60_000
+/** Delay before retrying a backup that was skipped because the replica is not serving. */
+const RETRY_NOT_SERVING_MS = 5000
 
-export type SaveFigures = {
-  /** Since the last one was whole, seconds, and its bytes; null: none of this replica is there. */
+export type BackupStats = {
+  /** Age of this replica's latest backup. It and `bytes` are null if there is no backup. */
   readonly ageSeconds: number | null
   readonly bytes: number | null
   readonly failures: number
 }
 
-export type Saves = {
-  /** Null: it is not to save. */
-  figures(): SaveFigures | null
-  /** For people; '' while all is well. */
+export type PeriodicBackups = {
+  /** Returns backup statistics, or null if backups are disabled. */
+  figures(): BackupStats | null
+  /** Returns a description of the last failure, or '' if the last backup succeeded. */
   fault(): string
   stop(): Promise<void>
 }
 
-type Saved = { readonly atMs: number; readonly bytes: number }
+type BackupInfo = { readonly atMs: number; readonly bytes: number }
 
-export type SavesOptions = Pick<
+export type PeriodicBackupOptions = Pick<
   TrackerConfig,
   'name' | 'saveTo' | 'saveEveryMs' | 'saveKeep' | 'saveDropAfterMs'
 >
 
-/** `answers`: what this replica says is true now. */
-export function startSaves(
-  { name, saveTo, saveEveryMs, saveKeep, saveDropAfterMs }: SavesOptions,
+/**
+ * Starts periodic backups. The callback returns true while the replica is serving and its data is current.
+ */
+export function startPeriodicBackups(
+  { name, saveTo, saveEveryMs, saveKeep, saveDropAfterMs }: PeriodicBackupOptions,
   replica: Pick<ReplicaHandle, 'save'>,
-  answers: () => boolean,
+  isServing: () => boolean,
   log: Pick<Logger, 'info' | 'warn'>,
-): Saves {
+): PeriodicBackups {
   if (saveTo === null) return { figures: () => null, fault: () => '', stop: async () => {} }
   const stopped = Promise.withResolvers<void>()
   let running = true
-  let last: Saved | null = null
+  let last: BackupInfo | null = null
   let fault = ''
   let failures = 0
 
-  /** A stop does not wait for a long file. */
+  /** Passes chunks through and throws once stopped, so that shutdown does not wait for a large file. */
   async function* whileRunning(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     for await (const piece of pieces) {
       if (!running) throw new Error('this replica stops')
@@ -61,13 +64,13 @@ export function startSaves(
     }
   }
   const save = async (): Promise<number> => {
-    if (!answers()) return LATER_MS
+    if (!isServing()) return RETRY_NOT_SERVING_MS
     const { pieces } = await replica.save()
-    const file = fileNameOf(name, Date.now())
+    const file = backupFileName(name, Date.now())
     const bytes = await saveExport(join(saveTo, file), whileRunning(pieces))
     last = { atMs: Date.now(), bytes }
-    const oldest = Number.isFinite(saveDropAfterMs) ? fileNameOf(name, last.atMs - saveDropAfterMs) : ''
-    for (const old of outdated(await readdir(saveTo), name, file, saveKeep, oldest))
+    const oldest = Number.isFinite(saveDropAfterMs) ? backupFileName(name, last.atMs - saveDropAfterMs) : ''
+    for (const old of expiredBackups(await readdir(saveTo), name, file, saveKeep, oldest))
       await rm(join(saveTo, old), { force: true })
     if (fault !== '') log.info(`saves to ${saveTo} again`)
     fault = ''
@@ -80,11 +83,11 @@ export function startSaves(
       await Promise.race([pause(waitMs), stopped.promise])
       if (!running) return
       waitMs = await save().catch((error: unknown) => {
-        const why = `saving to ${saveTo} fails: ${folderFault(error)}`
+        const why = `saving to ${saveTo} fails: ${describeDirError(error)}`
         if (why !== fault) log.warn(why)
         fault = why
         failures++
-        return Math.min(saveEveryMs, AGAIN_MS)
+        return Math.min(saveEveryMs, RETRY_AFTER_FAILURE_MS)
       })
     }
   }
@@ -114,34 +117,36 @@ const pause = (ms: number): Promise<void> =>
 
 const roundMinutes = (ms: number): number => Math.max(1, Math.round(ms / 60_000)) * 60_000
 
-const ENDING = '.skep'
-const PART = '.part'
+const EXTENSION = '.skep'
+const PARTIAL_SUFFIX = '.part'
 
-/** `20260131T120000Z-r0.skep`: sorts by time, whoever wrote it. */
-export const fileNameOf = (name: string, atMs: number): string =>
-  `${new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')}-${name}${ENDING}`
+/** Returns a backup file name such as `20260131T120000Z-r0.skep`. Names sort by time across replicas. */
+export const backupFileName = (name: string, atMs: number): string =>
+  `${new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')}-${name}${EXTENSION}`
 
 const isOf = (file: string, name: string): boolean =>
-  /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${ENDING}`
+  /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${EXTENSION}`
 
 /**
- * Files of this replica that go once `written` is whole, and what a crash has left of one. `oldest`: names
- * before it go, whatever `keep` says.
+ * Returns this replica's files to delete once `written` is complete, including partial files left by a crash.
+ * Names that sort before `oldest` are deleted regardless of `keep`.
  */
-export const outdated = (
+export const expiredBackups = (
   files: readonly string[],
   name: string,
   written: string,
   keep: number,
   oldest = '',
 ): readonly string[] => {
-  // The new one stays, whatever the clock says of it.
+  // Always keep the new file, even if the clock went backwards.
   const own = files.filter((file) => isOf(file, name) && file !== written).sort()
-  const parts = files.filter((file) => file.endsWith(PART) && isOf(file.slice(0, -PART.length), name))
+  const parts = files.filter(
+    (file) => file.endsWith(PARTIAL_SUFFIX) && isOf(file.slice(0, -PARTIAL_SUFFIX.length), name),
+  )
   return [...own.filter((file, i) => i <= own.length - keep || file < oldest), ...parts]
 }
 
-async function newestOf(folder: string, name: string): Promise<Saved | null> {
+async function newestOf(folder: string, name: string): Promise<BackupInfo | null> {
   const files = await readdir(folder).catch(() => [])
   const newest = files
     .filter((file) => isOf(file, name))
@@ -152,7 +157,7 @@ async function newestOf(folder: string, name: string): Promise<Saved | null> {
   return found === null ? null : { atMs: found.mtimeMs, bytes: found.size }
 }
 
-function folderFault(error: unknown): string {
+function describeDirError(error: unknown): string {
   const { code, message } = error as NodeJS.ErrnoException
   if (code === 'ENOENT' || code === 'ENOTDIR') return 'the folder is not there'
   if (code === 'EACCES' || code === 'EPERM') return 'this user may not write there'

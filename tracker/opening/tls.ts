@@ -1,19 +1,19 @@
-// TLS of what clients and admins reach: one certificate for the HTTP port and for the control API, which
-// follows its files. Refuses: the certificates of replicas among each other.
+// Loads and watches the TLS certificate shared by the HTTP port and the control API. For connections between
+// replicas, see replica-tls.ts.
 
 import { openCertificate, type WatchedCertificate } from '@skep/cli/certificates.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import type { TrackerConfig } from '../config/shape.ts'
 
-/** As `TlsOptions` of the HTTP front end. */
+/** Same shape as the HTTP front end's `TlsOptions`. */
 export type Tls = {
-  /** `required`: nothing else is spoken. */
+  /** With `required`, plaintext connections are rejected. */
   readonly mode: 'optional' | 'required'
   readonly certificate: WatchedCertificate
   readonly hsts: boolean
 }
 
-/** Null: none is spoken. Rejects: CertificateError. */
+/** Loads the certificate. Returns null if TLS is off. Rejects with CertificateError. */
 export async function openTls(
   { tls, tlsCert, tlsKey, hsts }: TrackerConfig,
   log: Logger,

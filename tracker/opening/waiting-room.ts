@@ -1,33 +1,38 @@
-// What answers on the HTTP port while a replica is no member of a cluster yet, or still reads its log: probes
-// get the truth (alive, not ready, and why), clients a 503. It closes when the front end takes the port.
-// Refuses: announces, and to be there at all where the start takes only an instant.
+// Temporary server on the HTTP port while a replica waits to become a member or reads its log. `/livez`
+// succeeds, and every other request gets a 503 with the reason for the wait. It closes when the front end
+// takes over the port, and never opens if startup is fast.
 
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { HttpOpenError } from '../http/open-error.ts'
 
-/** A start that is done within this never opens it, milliseconds. */
-const PATIENCE_MS = 300
-const REQUEST_MS = 5000
-const CONNECTIONS_MOST = 64
+/** Delay before the server opens. A faster startup never opens it. */
+const OPEN_DELAY_MS = 300
+const REQUEST_TIMEOUT_MS = 5000
+const MAX_CONNECTIONS = 64
 
-export type WaitingRoom = {
-  /** The port it had; 0: it was never open. */
+export type StartupServer = {
+  /** Closes the server. Resolves with its port, or 0 if it never opened. */
   close(): Promise<number>
 }
 
-export type WaitingOptions = {
+export type StartupServerOptions = {
   readonly hosts: readonly string[]
-  /** 0: any free one, the same on all hosts. */
+  /** Port to listen on. 0 picks a free port, the same one on all hosts. */
   readonly port: number
-  /** What is awaited, a sentence. */
+  /** Returns a description of what startup is waiting for. */
   readonly awaits: () => string
-  /** It is open now. */
+  /** Called once the server is listening. */
   readonly opened: (port: number) => void
 }
 
-/** `failed` rejects with HttpOpenError when the port cannot be had; it never resolves. */
-export function waitingRoom(options: WaitingOptions): WaitingRoom & { readonly failed: Promise<never> } {
+/**
+ * Schedules the temporary server. `failed` rejects with HttpOpenError if the port cannot be bound, and never
+ * resolves.
+ */
+export function openStartupServer(
+  options: StartupServerOptions,
+): StartupServer & { readonly failed: Promise<never> } {
   const { promise: failed, reject } = Promise.withResolvers<never>()
   failed.catch(() => {})
   const servers: Server[] = []
@@ -35,7 +40,7 @@ export function waitingRoom(options: WaitingOptions): WaitingRoom & { readonly f
   const timer = setTimeout(() => {
     opening = open(options, servers)
     opening.then(() => options.opened(portOf(servers)), reject)
-  }, PATIENCE_MS)
+  }, OPEN_DELAY_MS)
   return {
     failed,
     async close() {
@@ -57,8 +62,8 @@ const closed = (server: Server): Promise<void> =>
     server.closeAllConnections()
   })
 
-async function open({ hosts, port, awaits }: WaitingOptions, servers: Server[]): Promise<void> {
-  const answer: RequestListener = (request, response) => {
+async function open({ hosts, port, awaits }: StartupServerOptions, servers: Server[]): Promise<void> {
+  const handleRequest: RequestListener = (request, response) => {
     const alive = (request.url ?? '').replace(/\?.*$/, '') === '/livez'
     response.writeHead(alive ? 200 : 503, {
       'Content-Type': 'text/plain; charset=utf-8',
@@ -69,9 +74,12 @@ async function open({ hosts, port, awaits }: WaitingOptions, servers: Server[]):
     response.end(request.method === 'HEAD' ? undefined : `${alive ? 'ok' : awaits()}\n`)
   }
   for (const host of hosts) {
-    const server = createServer({ headersTimeout: REQUEST_MS, requestTimeout: REQUEST_MS }, answer)
-    server.maxConnections = CONNECTIONS_MOST
-    // Who has closed its sending side still reads.
+    const server = createServer(
+      { headersTimeout: REQUEST_TIMEOUT_MS, requestTimeout: REQUEST_TIMEOUT_MS },
+      handleRequest,
+    )
+    server.maxConnections = MAX_CONNECTIONS
+    // Respond to clients that have half-closed the connection.
     Object.assign(server, { httpAllowHalfOpen: true })
     const at = portOf(servers) || port
     try {

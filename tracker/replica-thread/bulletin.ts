@@ -1,56 +1,62 @@
-// What members tell each other of themselves about once a second, beside Raft: how far they have applied,
-// what lies on their disk, where their control API is, whether they are being drained. For status, and for
-// who is fit to lead. Refuses: to be relied upon. It rides on keepalives, which may be lost; nothing that
-// must be right is decided by it.
+// Status reports that members exchange about once per second, outside Raft: applied index, disk usage,
+// control API address, drain state and more. They feed the status output and the choice of a leadership
+// transfer target. Reports travel in keepalive frames and may be lost, so safety must not depend on them.
 
-import { type Known, knownOf } from '../replica/membership/lives.ts'
-import { MOST_NUMBER } from '../replica/membership/numbers.ts'
-import type { Whereabout } from '../replica/membership/whereabouts.ts'
+import { type KnownIncarnation, parseIncarnations } from '../replica/membership/lives.ts'
+import { MAX_MEMBER_NUMBER } from '../replica/membership/numbers.ts'
+import type { AdvertisedAddress } from '../replica/membership/whereabouts.ts'
 import { KEEPALIVE } from '../replica/transport/frame.ts'
 
-/** Between two tellings, milliseconds. */
-const TELL_MS = 1000
-/** Longest, bytes: anything longer is not ours. */
-const MOST_BYTES = 8192
-/** Members met elsewhere that are told of at once, and the longest address of one. */
-export const MOST_MET = 4
-const MOST_ADDRESS = 260
+/** Interval between status reports. */
+const REPORT_INTERVAL_MS = 1000
+/** Maximum size of a report. Larger ones are ignored. */
+const MAX_REPORT_BYTES = 8192
+/** Maximum number of observed addresses in one report. */
+export const MAX_OBSERVED_ADDRESSES = 4
+const MAX_ADDRESS_LENGTH = 260
 
-export type Word = {
+export type MemberReport = {
   readonly version: string
   readonly applied: number
-  /** Of log and snapshots. */
+  /** Size of the log and the snapshots. */
   readonly diskBytes: number
-  /** host:port; '': on loopback only. */
+  /** host:port of the control API, or '' if it listens on loopback only. */
   readonly control: string
   readonly draining: boolean
-  /** The level that it agrees to have raised now; 0: none. */
+  /** The cluster version that this member currently agrees to upgrade to, or 0 for none. */
   readonly agrees: number
-  /** The number that it was told to have (--id); 0: none. */
+  /** The member number configured with `--id`, or 0 for none. */
   readonly number: number
-  /** Members that it has met elsewhere than the directory says. */
-  readonly met: readonly Whereabout[]
-  /** The last move of leadership that somebody asked for: out of which term, to whom; 0: none. */
+  /** Members that the sender has seen at an address other than the one in the directory. */
+  readonly met: readonly AdvertisedAddress[]
+  /**
+   * The term and target (`movedTo`) of the last requested leadership transfer. Both are 0 if there was none.
+   */
   readonly movedTerm: number
   readonly movedTo: number
-  /** What it remembers of everybody's lives; its own comes first. */
-  readonly lives: readonly Known[]
+  /** The incarnations of all members as known to the sender, its own first. */
+  readonly lives: readonly KnownIncarnation[]
 }
 
-/** Body of a KEEPALIVE; one without a body tells nothing. */
-const encodeWord = (word: Word): Uint8Array =>
-  new TextEncoder().encode(JSON.stringify({ v: 1, ...word, lives: word.lives.map(packed) }))
+/** Encodes a report as the body of a KEEPALIVE frame. */
+const encodeReport = (report: MemberReport): Uint8Array =>
+  new TextEncoder().encode(JSON.stringify({ v: 1, ...report, lives: report.lives.map(packed) }))
 
-/** Without names of fields: everybody tells of everybody. */
-const packed = ({ id, nonce, incarnation, batch }: Known): unknown => [id, nonce, incarnation, batch]
+/** Encodes an incarnation as an array to save space, because every report lists every member. */
+const packed = ({ id, nonce, incarnation, batch }: KnownIncarnation): unknown => [
+  id,
+  nonce,
+  incarnation,
+  batch,
+]
 const unpacked = (value: unknown): unknown => {
   const [id, nonce, incarnation, batch] = Array.isArray(value) ? value : []
   return { id, nonce, incarnation, batch }
 }
 
-/** Null: nothing of ours. */
-const decodeWord = (body: Uint8Array): Word | null => {
-  if (body.length === 0 || body.length > MOST_BYTES) return null
+/** Decodes a report. Returns null if the body is empty or malformed. */
+const decodeReport = (body: Uint8Array): MemberReport | null => {
+  if (body.length === 0 || body.length > MAX_REPORT_BYTES) return null
   try {
     const n = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body)) as Record<string, unknown>
     const whole = (key: string): number => {
@@ -66,94 +72,100 @@ const decodeWord = (body: Uint8Array): Word | null => {
       control: text('control'),
       draining: n.draining === true,
       agrees: whole('agrees'),
-      number: Math.min(whole('number'), MOST_NUMBER),
-      met: metOf(n.met),
+      number: Math.min(whole('number'), MAX_MEMBER_NUMBER),
+      met: parseObservedAddresses(n.met),
       movedTerm: whole('movedTerm'),
       movedTo: whole('movedTo'),
-      lives: knownOf(Array.isArray(n.lives) ? n.lives.map(unpacked) : []),
+      lives: parseIncarnations(Array.isArray(n.lives) ? n.lives.map(unpacked) : []),
     }
   } catch {
     return null
   }
 }
 
-const metOf = (value: unknown): Whereabout[] =>
-  (Array.isArray(value) ? value.slice(0, MOST_MET) : []).flatMap((m: Partial<Whereabout> | null) => {
-    const { id, address, incarnation, nonce } = m ?? {}
-    const whole = Number.isSafeInteger(id) && Number.isSafeInteger(incarnation)
-    if (!whole || typeof address !== 'string' || address.length > MOST_ADDRESS) return []
-    const start = typeof nonce === 'string' ? { nonce: nonce.slice(0, 64) } : {}
-    return [{ id: id!, address, incarnation: incarnation!, ...start }]
-  })
+const parseObservedAddresses = (value: unknown): AdvertisedAddress[] =>
+  (Array.isArray(value) ? value.slice(0, MAX_OBSERVED_ADDRESSES) : []).flatMap(
+    (m: Partial<AdvertisedAddress> | null) => {
+      const { id, address, incarnation, nonce } = m ?? {}
+      const whole = Number.isSafeInteger(id) && Number.isSafeInteger(incarnation)
+      if (!whole || typeof address !== 'string' || address.length > MAX_ADDRESS_LENGTH) return []
+      const start = typeof nonce === 'string' ? { nonce: nonce.slice(0, 64) } : {}
+      return [{ id: id!, address, incarnation: incarnation!, ...start }]
+    },
+  )
 
-export type BulletinOptions = {
+export type MemberReportsOptions = {
   readonly self: number
   readonly others: () => readonly number[]
   readonly tell: (to: number, body: Uint8Array) => void
-  /** A member was met by another one. */
-  readonly told?: (met: Whereabout) => void
-  /** Of this replica, now. */
-  readonly own: () => Omit<Word, 'draining' | 'movedTerm' | 'movedTo'>
+  /** Called when another member reports having seen a member at a new address. */
+  readonly told?: (met: AdvertisedAddress) => void
+  /** Returns this replica's current status. */
+  readonly own: () => Omit<MemberReport, 'draining' | 'movedTerm' | 'movedTo'>
 }
 
-/** What is known of everybody by their own word. */
-export class Bulletin {
-  private readonly o: BulletinOptions
-  private readonly heard = new Map<number, Word>()
-  private toldMs = Number.NEGATIVE_INFINITY
-  private moved = { term: 0, to: 0 }
+/** Sends this member's status reports and stores the latest report of every other member. */
+export class MemberReports {
+  private readonly o: MemberReportsOptions
+  private readonly received = new Map<number, MemberReport>()
+  private lastSentMs = Number.NEGATIVE_INFINITY
+  private lastTransfer = { term: 0, to: 0 }
   draining = false
 
-  constructor(options: BulletinOptions) {
+  constructor(options: MemberReportsOptions) {
     this.o = options
   }
 
-  /** Tells the others when it is time, or at once. */
+  /** Sends a report to all other members if one is due, or if `atOnce` is set. */
   tell(nowMs: number, atOnce = false): void {
-    if (!atOnce && nowMs < this.toldMs + TELL_MS) return
-    this.toldMs = nowMs
+    if (!atOnce && nowMs < this.lastSentMs + REPORT_INTERVAL_MS) return
+    this.lastSentMs = nowMs
     const others = this.o.others()
     if (others.length === 0) return
-    const body = encodeWord(this.own())
+    const body = encodeReport(this.own())
     for (const to of others) this.o.tell(to, body)
   }
 
-  /** Null: the frame is no word of a member. */
-  take(frame: { readonly kind: number; readonly from: number; readonly body: Uint8Array }): Word | null {
+  /** Stores and returns the report in `frame`. Returns null if the frame is not a member's report. */
+  take(frame: {
+    readonly kind: number
+    readonly from: number
+    readonly body: Uint8Array
+  }): MemberReport | null {
     if (frame.kind !== KEEPALIVE || frame.body.length === 0) return null
-    const word = decodeWord(frame.body)
-    if (word === null || !this.o.others().includes(frame.from)) return null
-    this.heard.set(frame.from, word)
-    for (const met of word.met) if (met.id !== this.o.self) this.o.told?.(met)
-    return word
+    const report = decodeReport(frame.body)
+    if (report === null || !this.o.others().includes(frame.from)) return null
+    this.received.set(frame.from, report)
+    for (const met of report.met) if (met.id !== this.o.self) this.o.told?.(met)
+    return report
   }
 
-  /** Leadership is about to move because somebody asked for it. */
+  /** Announces a requested leadership transfer that is about to start. */
   moves(term: number, to: number, nowMs: number): void {
-    this.moved = { term, to }
+    this.lastTransfer = { term, to }
     this.tell(nowMs, true)
   }
 
-  /** It has started anew: what it said before counts no more. */
+  /** Discards the report of a member that has restarted. */
   forget(id: number): void {
-    this.heard.delete(id)
+    this.received.delete(id)
   }
 
-  /** Did this member come to lead in `term` because somebody asked for it? */
+  /** Returns true if this member became leader in `term` through a requested transfer. */
   wasAskedToLead(term: number): boolean {
     const { self } = this.o
-    // A vote that had to be repeated takes a term more.
-    return [...this.heard.values()].some(
+    // Allow one extra term for a repeated election.
+    return [...this.received.values()].some(
       (n) => n.movedTo === self && n.movedTerm < term && n.movedTerm >= term - 2,
     )
   }
 
-  of(id: number): Word | null {
-    return id === this.o.self ? this.own() : (this.heard.get(id) ?? null)
+  of(id: number): MemberReport | null {
+    return id === this.o.self ? this.own() : (this.received.get(id) ?? null)
   }
 
-  private own(): Word {
-    const { term, to } = this.moved
+  private own(): MemberReport {
+    const { term, to } = this.lastTransfer
     return { ...this.o.own(), draining: this.draining, movedTerm: term, movedTo: to }
   }
 }

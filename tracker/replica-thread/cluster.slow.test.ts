@@ -1,10 +1,10 @@
-// Three replicas together: birth, leadership, cuts, drains, removal.
+// Tests a cluster of three replicas: bootstrap, leadership transfer, partitions, draining and removal.
 
 import assert from 'node:assert/strict'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { Reply } from '../replica/membership/desk.ts'
+import type { MembershipReply } from '../replica/membership/desk.ts'
 import { checkExport } from '../replica/transfer/export.ts'
 import { settingsEntry } from '../swarm/entry.ts'
 import { readSettings } from '../swarm/settings.ts'
@@ -12,9 +12,9 @@ import { Store } from '../swarm/store.ts'
 import { APPLIED } from '../threads/outcome.ts'
 import { monotonicMs } from '../threads/state.ts'
 import { seeders } from './front-end.case.ts'
-import { applied, type One, withGroup } from './group.case.ts'
+import { applied, type TestReplica, withGroup } from './group.case.ts'
 
-test('three replicas form a cluster, answer each its own clients, and move leadership on request', () =>
+test('three replicas bootstrap a cluster, each serves its own clients, and leadership transfers on request', () =>
   withGroup(4, async (group, dir) => {
     const all = await Promise.all([0, 1, 2].map((i) => group.start(i, 3)))
     await Promise.all(all.map((one) => one.handle.serving))
@@ -36,24 +36,24 @@ test('three replicas form a cluster, answer each its own clients, and move leade
     const events = await followers[0]!.handle.events(0)
     assert.ok(events.some((e) => e.kind === 'elected'))
 
-    // A fourth one joins, learns and is in time.
+    // A fourth replica joins and catches up.
     const late = await group.start(3, 0, { join: [`127.0.0.1:${group.ports[0]}`], initialMembers: [] })
     await late.handle.serving
     await applied(late, 9, 0, 20)
     assert.equal(seeders(late.handle, 7), 600)
     assert.equal(readSettings(new Store(late.handle.store).control).numwantDefault, 33)
-    // It leaves the group before it deletes what it has.
+    // With purge, it leaves the cluster before deleting its data.
     await late.handle.stop({ purge: true })
     assert.deepEqual(await readdir(join(dir, 'r3', 'replica')), [])
     assert.equal((await followers[0]!.handle.status()).members.length, 3)
 
-    // The leader stops cleanly: the others go on without a pause.
+    // The leader stops gracefully, and the others keep serving.
     await followers[0]!.handle.stop({ purge: false })
     await Promise.all([leader, followers[1]!].map((one, i) => applied(one, 10, i * 20, 20)))
     await Promise.all([leader, followers[1]!].map((one) => one.handle.stop({ purge: false })))
   }))
 
-test('the leader is cut off: its lease ends, the others go on, and what waited there is answered in the end', () =>
+test('a partitioned leader loses its lease, the others continue, and its pending changes commit after healing', () =>
   withGroup(3, async (group) => {
     const quick = { keepaliveMs: 100 }
     const all = await Promise.all([0, 1, 2].map((i) => group.start(i, 3, quick)))
@@ -63,31 +63,31 @@ test('the leader is cut off: its lease ends, the others go on, and what waited t
     const old = all[statuses.findIndex((s) => s.role === 'leader')]!
     const others = all.filter((one) => one !== old)
     const cut = { cut: 'both', untilMs: monotonicMs() + 600_000 } as const
-    const faults = async (fault: typeof cut | null): Promise<void> => {
+    const injectFault = async (fault: typeof cut | null): Promise<void> => {
       for (const m of statuses[0]!.members)
         if (m.name !== old.name) assert.ok(await old.handle.fault(m.id, fault))
     }
-    await faults(cut)
+    await injectFault(cut)
     const waits = old.front.join(8, 0, 5)
-    // Answered through whoever leads next; the old leader may not even know.
+    // These commit through the next leader, possibly before the old leader notices.
     await Promise.all(others.map((one, i) => applied(one, 9, i * 20, 20)))
     const terms = await Promise.all(others.map(async (one) => (await one.handle.status()).term))
     assert.ok(terms[0]! > statuses[0]!.term)
     assert.equal(old.front.control.mayAnswer(monotonicMs()), false)
-    await faults(null)
+    await injectFault(null)
     for (const [, , outcome] of await waits) assert.equal(outcome, APPLIED)
     for (const one of all) assert.equal(seeders(one.handle, 9), 40)
     await Promise.all(all.map((one) => one.handle.stop({ purge: false })))
   }))
 
-test('a drained leader hands over and answers on; members tell of themselves; a table leaves as a file; one is removed', () =>
+test('a drained leader transfers leadership and keeps serving; status reports, backup and removal work', () =>
   withGroup(3, async (group) => {
     const all = await Promise.all(
       [0, 1, 2].map((i) => group.start(i, 3, { preferHighest: true, keepaliveMs: 100 })),
     )
     await Promise.all(all.map((one) => one.handle.serving))
     await Promise.all(all.map((one, i) => applied(one, 7, i * 20, 20)))
-    const leading = async (): Promise<One> => {
+    const leading = async (): Promise<TestReplica> => {
       for (;;) {
         const statuses = await Promise.all(all.map((one) => one.handle.status()))
         const found = all[statuses.findIndex((s) => s.role === 'leader')]
@@ -99,7 +99,7 @@ test('a drained leader hands over and answers on; members tell of themselves; a 
     const next = await leading()
     assert.notEqual(next, first)
     await applied(first, 8, 0, 20)
-    // It may be asked to drain again, and the others know of it.
+    // Draining is idempotent, and the other members learn about it.
     assert.match(await first.handle.drain(true), new RegExp(`^${next.name} leads$`))
     const seen = async () => (await next.handle.status()).members
     for (let m = await seen(); ; m = await seen())
@@ -126,14 +126,14 @@ test('a drained leader hands over and answers on; members tell of themselves; a 
 
     const leader = await leading()
     const gone = all.find((one) => one !== leader)!
-    // On a busy machine somebody else may lead by now.
-    const remove = async (): Promise<Reply> => {
+    // On a busy machine, the leader may have changed by now.
+    const remove = async (): Promise<MembershipReply> => {
       const reply = await (await leading()).handle.members({ kind: 'remove', who: gone.name })
       return !reply.ok && (reply.again || /does not lead/.test(reply.sentence)) ? await remove() : reply
     }
     const other = await remove()
     assert.ok(other.ok, other.sentence)
-    // Asked twice, as by somebody who did not hear the answer.
+    // Repeat the request, as a client would after a lost response.
     assert.match((await remove()).sentence, /was removed already/)
     while (gone.handle.removed() === '') await gone.handle.status()
     assert.match(gone.handle.removed(), /removed from its cluster/)

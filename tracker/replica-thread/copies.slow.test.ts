@@ -1,5 +1,6 @@
-// Copies of a data folder against a running cluster: an older one in place of the member's own, and one that
-// is started beside the original. Both are turned away for good, with a sentence, and nobody else notices.
+// Tests copied data directories against a running cluster: a stale copy that replaces a member's directory,
+// and a copy started alongside the original. Both are permanently rejected with an explanation, without
+// affecting the other members.
 
 import assert from 'node:assert/strict'
 import { cp, rm } from 'node:fs/promises'
@@ -7,21 +8,21 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { COPY } from '@skep/cli/exit-codes.ts'
 import { seeders } from './front-end.case.ts'
-import { applied, type Group, type One, withGroup } from './group.case.ts'
+import { applied, type Group, type TestReplica, withGroup } from './group.case.ts'
 import { ReplicaFailed } from './handle.ts'
 
 const TIMES = { keepaliveMs: 1000 }
-/** They wait for refusals: one that does not come is a failure, not a wait for ever. */
+/** These tests wait for a rejection, so they must time out if it never comes. */
 const TIMEOUT = { timeout: 120_000 }
 const all = [0, 1, 2]
 
-const startAll = async (group: Group): Promise<One[]> => {
+const startAll = async (group: Group): Promise<TestReplica[]> => {
   const some = await Promise.all(all.map((i) => group.start(i, 3, TIMES)))
   await Promise.all(some.map((one) => one.handle.serving))
   return some
 }
 
-const leaderOf = async (some: readonly One[]): Promise<One> => {
+const leaderOf = async (some: readonly TestReplica[]): Promise<TestReplica> => {
   for (;;) {
     const statuses = await Promise.all(some.map((one) => one.handle.status()))
     const found = some[statuses.findIndex((s) => s.role === 'leader' && s.serving)]
@@ -29,8 +30,8 @@ const leaderOf = async (some: readonly One[]): Promise<One> => {
   }
 }
 
-/** Resolves once `one` takes the present start of `other` for the one that counts. */
-const remembers = async (one: One, other: One): Promise<void> => {
+/** Resolves once `one` has recorded the current incarnation of `other`. */
+const waitForIncarnation = async (one: TestReplica, other: TestReplica): Promise<void> => {
   const { id, incarnation } = await other.handle.status()
   for (;;) {
     const { members } = await one.handle.status()
@@ -38,24 +39,27 @@ const remembers = async (one: One, other: One): Promise<void> => {
   }
 }
 
-/** It ends by itself, with the sentence and the exit code; starting it again ends at once. */
-const turnedAway = async (start: () => Promise<One>, sentence: RegExp): Promise<void> => {
-  const why = await start().then(
+/**
+ * Asserts that the replica exits with the expected message and exit code, and that a restart fails with the
+ * same message.
+ */
+const assertRejected = async (start: () => Promise<TestReplica>, message: RegExp): Promise<void> => {
+  const failure = await start().then(
     (one) => one.handle.failed,
     (error: unknown) => error,
   )
-  assert.ok(why instanceof ReplicaFailed, String(why))
-  assert.match(why.message, sentence)
-  assert.match(why.message, /delete the folder and start it with --join/)
-  assert.deepEqual([why.kind, why.exitCode], ['copy', COPY])
-  await assert.rejects(start(), (error: ReplicaFailed) => error.message === why.message)
+  assert.ok(failure instanceof ReplicaFailed, String(failure))
+  assert.match(failure.message, message)
+  assert.match(failure.message, /delete the folder and start it with --join/)
+  assert.deepEqual([failure.kind, failure.exitCode], ['copy', COPY])
+  await assert.rejects(start(), (error: ReplicaFailed) => error.message === failure.message)
 }
 
-const indexOf = (one: One): number => Number(one.name.slice(1))
+const indexOf = (one: TestReplica): number => Number(one.name.slice(1))
 
 for (const moved of [false, true])
   test(
-    `a member whose folder was set back is not let in ${moved ? 'by another leader' : 'by its leader'}, and joins are kept`,
+    `a member with a rolled-back data directory is rejected ${moved ? 'by another leader' : 'by its leader'}, and no peers are lost`,
     TIMEOUT,
     () =>
       withGroup(3, async (group, dir) => {
@@ -80,16 +84,18 @@ for (const moved of [false, true])
         }
         await rm(folder, { recursive: true })
         await cp(join(dir, 'older'), folder, { recursive: true, preserveTimestamps: true })
-        await turnedAway(() => group.start(i, 3, TIMES), /an older copy of its data folder/)
+        await assertRejected(() => group.start(i, 3, TIMES), /an older copy of its data folder/)
         await Promise.all(others.map((one, n) => applied(one, 9, n * 20, 20)))
         for (const one of others) assert.equal(seeders(one.handle, 8), 300)
-        const told = await Promise.all(others.map(async (one) => (await one.handle.status()).refusedLife))
-        assert.ok(told.some((sentence) => /"r\d" \(member \d+\) runs from an older copy/.test(sentence)))
+        const rejections = await Promise.all(
+          others.map(async (one) => (await one.handle.status()).refusedLife),
+        )
+        assert.ok(rejections.some((message) => /"r\d" \(member \d+\) runs from an older copy/.test(message)))
         await Promise.all(others.map((one) => one.handle.stop({ purge: false })))
       }),
   )
 
-test('all start anew at once, one of them from an older folder: the others still know', TIMEOUT, () =>
+test('a stale data directory is still rejected after a full cluster restart', TIMEOUT, () =>
   withGroup(3, async (group, dir) => {
     const some = await startAll(group)
     await Promise.all(some.map((one, i) => applied(one, 7, i * 20, 20)))
@@ -98,14 +104,14 @@ test('all start anew at once, one of them from an older folder: the others still
     const again = await group.start(2, 3, TIMES)
     await again.handle.serving
     const now = [some[0]!, some[1]!, again]
-    await Promise.all([some[0]!, some[1]!].map((one) => remembers(one, again)))
+    await Promise.all([some[0]!, some[1]!].map((one) => waitForIncarnation(one, again)))
     await Promise.all(now.map((one, i) => applied(one, 8, i * 20, 20)))
     await Promise.all(now.map((one) => one.handle.stop({ purge: false })))
     await rm(join(dir, 'r2'), { recursive: true })
     await cp(join(dir, 'older'), join(dir, 'r2'), { recursive: true, preserveTimestamps: true })
     const [others] = await Promise.all([
       Promise.all([0, 1].map((i) => group.start(i, 3, TIMES))),
-      turnedAway(() => group.start(2, 3, TIMES), /an older copy of its data folder/),
+      assertRejected(() => group.start(2, 3, TIMES), /an older copy of its data folder/),
     ])
     await Promise.all(others.map((one) => one.handle.serving))
     for (const one of others) assert.equal(seeders(one.handle, 8), 60)
@@ -114,23 +120,20 @@ test('all start anew at once, one of them from an older folder: the others still
 )
 
 for (const who of ['follower', 'leader'] as const)
-  test(
-    `a copy that is started beside a running ${who} is turned away, and the original goes on answering`,
-    TIMEOUT,
-    () =>
-      withGroup(4, async (group, dir) => {
-        const some = await startAll(group)
-        await Promise.all(some.map((one, i) => applied(one, 7, i * 20, 20)))
-        const leader = await leaderOf(some)
-        const original = who === 'leader' ? leader : some.find((one) => one !== leader)!
-        const i = indexOf(original)
-        const copy = join(dir, 'copy')
-        await cp(join(dir, original.name), copy, { recursive: true, preserveTimestamps: true })
-        const place = { ...TIMES, address: `127.0.0.1:${group.ports[3]}`, replicaPort: group.ports[3]! }
-        await turnedAway(() => group.start(i, 3, place, copy), /twice|an older copy/)
-        await Promise.all(some.map((one, n) => applied(one, 8, n * 20, 20)))
-        for (const one of some) assert.equal(seeders(one.handle, 7), 60)
-        assert.ok((await original.handle.status()).serving)
-        await Promise.all(some.map((one) => one.handle.stop({ purge: false })))
-      }),
+  test(`a copy started alongside a running ${who} is rejected, and the original keeps serving`, TIMEOUT, () =>
+    withGroup(4, async (group, dir) => {
+      const some = await startAll(group)
+      await Promise.all(some.map((one, i) => applied(one, 7, i * 20, 20)))
+      const leader = await leaderOf(some)
+      const original = who === 'leader' ? leader : some.find((one) => one !== leader)!
+      const i = indexOf(original)
+      const copy = join(dir, 'copy')
+      await cp(join(dir, original.name), copy, { recursive: true, preserveTimestamps: true })
+      const endpoint = { ...TIMES, address: `127.0.0.1:${group.ports[3]}`, replicaPort: group.ports[3]! }
+      await assertRejected(() => group.start(i, 3, endpoint, copy), /twice|an older copy/)
+      await Promise.all(some.map((one, n) => applied(one, 8, n * 20, 20)))
+      for (const one of some) assert.equal(seeders(one.handle, 7), 60)
+      assert.ok((await original.handle.status()).serving)
+      await Promise.all(some.map((one) => one.handle.stop({ purge: false })))
+    }),
   )

@@ -1,4 +1,4 @@
-// A disk that is really full: a small file system of our own, filled up under a running replica.
+// Tests a full disk by filling a small tmpfs under a running replica.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -9,7 +9,7 @@ import { test } from 'node:test'
 import { APPLIED, REFUSED } from '../threads/outcome.ts'
 import { seeders, started } from './front-end.case.ts'
 
-/** Null where we may not mount. */
+/** Mounts a 4 MiB tmpfs. Returns null if mounting is not permitted. */
 const smallDisk = (): { dir: string; remove(): void } | null => {
   const dir = mkdtempSync(join(tmpdir(), 'skep-small-'))
   try {
@@ -33,7 +33,7 @@ const fill = (ballast: string): void => {
 }
 
 for (const logStore of ['classic-level', 'lmdb'] as const)
-  test(`${logStore}: a full disk refuses changes, keeps answering, and takes them again when there is room`, async (t) => {
+  test(`${logStore}: on a full disk the replica rejects changes, keeps serving, and recovers when space is freed`, async (t) => {
     const disk = smallDisk()
     if (disk === null) return t.skip('mounting a small file system needs root')
     try {
@@ -42,12 +42,13 @@ for (const logStore of ['classic-level', 'lmdb'] as const)
       const ballast = join(disk.dir, 'ballast')
       fill(ballast)
       let refused = 0
-      let asked = 100
-      // What still fits is taken; then everything is refused, soon after it came.
-      for (; refused < 200; asked += 100)
-        for (const [, count, outcome] of await front.join(1, asked, 100))
+      let submitted = 100
+      // Changes are accepted while they fit. After that, all are rejected promptly.
+      for (; refused < 200; submitted += 100)
+        for (const [, count, outcome] of await front.join(1, submitted, 100))
           if (outcome !== APPLIED) {
-            // The batch that met the full disk was appended: its fate is open until the disk is mended.
+            // The batch that hit the full disk was already appended, so its outcome is unknown until space is
+            // freed.
             if (outcome === REFUSED) refused += count!
           }
       const full = await handle.status()
@@ -63,7 +64,7 @@ for (const logStore of ['classic-level', 'lmdb'] as const)
       await handle.stop({ purge: false })
       const again = await started(disk.dir, { logStore })
       assert.deepEqual([seeders(again.handle, 1), seeders(again.handle, 2)], [one, 100])
-      // Stopping while the disk is full is no failure either.
+      // Stopping with a full disk must succeed too.
       fill(ballast)
       await again.handle.stop({ purge: false })
     } finally {

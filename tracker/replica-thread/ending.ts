@@ -1,26 +1,26 @@
-// How a member in its thread comes to its end: leadership elsewhere, what was taken decided, the network and
-// the log closed; and, with a purge, the group left before the data goes. Refuses: to delete data that the
-// group still counts on; it says why and keeps it.
+// Graceful shutdown of the replica thread: transfers leadership, waits for the outcome of accepted changes,
+// then closes the network and the log. With purge, the member leaves the cluster before its data is deleted.
+// If it cannot leave, it keeps the data and reports why.
 
 import { leaveGroup } from '../replica/membership/leave.ts'
 import { monotonicMs, STOPPING } from '../threads/state.ts'
-import type { Order } from './messages.ts'
+import type { ReplicaCommand } from './messages.ts'
 import type { Parts } from './parts.ts'
-import type { Saving } from './saving.ts'
+import type { BackupStreams } from './saving.ts'
 import { viewOf } from './view.ts'
 
-/** How long a clean stop waits for what is under way, milliseconds; and for leaving the group. */
+/** How long a graceful stop waits for work in progress. */
 const STOP_WAIT_MS = 3000
 const LEAVE_WAIT_MS = 20_000
 
 type Stop = { readonly number: number; readonly purge: boolean; byMs: number; moved: boolean; kept: string }
 
-export class Ending {
+export class ReplicaShutdown {
   private readonly parts: Parts
-  private readonly saving: Saving
+  private readonly saving: BackupStreams
   private stop: Stop | null = null
 
-  constructor(parts: Parts, saving: Saving) {
+  constructor(parts: Parts, saving: BackupStreams) {
     this.parts = parts
     this.saving = saving
   }
@@ -29,12 +29,12 @@ export class Ending {
     return this.stop !== null
   }
 
-  /** When it ends at the latest, milliseconds; Infinity: nobody has asked. */
+  /** Shutdown deadline in monotonic milliseconds, or Infinity if no stop was requested. */
   get byMs(): number {
     return this.stop?.byMs ?? Number.POSITIVE_INFINITY
   }
 
-  begin({ number, purge }: Extract<Order, { kind: 'stop' }>): void {
+  begin({ number, purge }: Extract<ReplicaCommand, { kind: 'stop' }>): void {
     const { member, network } = this.parts
     const leaves = purge && member.others.length > 0 && network !== null
     const stop = { number, purge, byMs: monotonicMs() + STOP_WAIT_MS, moved: false, kept: '' }
@@ -46,7 +46,7 @@ export class Ending {
     this.stop = stop
   }
 
-  /** Before its data is deleted, the group must not count on this member any more. */
+  /** Removes this member from the cluster, which must happen before its data is deleted. */
   private async leave(stop: Stop): Promise<void> {
     const { parts } = this
     const { identity, desk, loop } = parts
@@ -67,7 +67,8 @@ export class Ending {
   }
 
   /**
-   * Told to stop, leadership is elsewhere, and all that was taken from the rings is decided (or time is up).
+   * Returns true if a requested shutdown can finish: any leadership transfer has ended and all accepted
+   * changes have an outcome, or the deadline has passed. Starts the transfer if needed.
    */
   may(): boolean {
     const { stop } = this

@@ -1,9 +1,9 @@
-// From the front ends' rings to a member and back: drains every producer's changes and touches into a
-// section, and tells each producer what became of its changes. Refuses: to know what Raft does with a batch;
-// the member asks when it wants one.
+// Connects the front ends' ring buffers to the member. Drains each producer's changes and refreshes
+// (`touches`) into a batch section when the member asks for one, and reports the outcome of the changes back
+// to each producer.
 //
-// A batch waits a little for company (`lingerMs`), because every cycle has a fixed price; not when many wait
-// already, and not when the last batch was long ago. Touches wait up to a second.
+// Every commit has a fixed cost, so a batch is delayed until `lingerMs` after the previous one, unless many
+// changes are already waiting. Refreshes wait up to one second.
 
 import { writeSync } from 'node:fs'
 import type { Fed, Feed } from '../replica/batches/feed.ts'
@@ -12,25 +12,31 @@ import { APPLIED, type Outcome, OutcomeRing, REFUSED, UNKNOWN } from '../threads
 import type { ProducerBuffers } from '../threads/producer.ts'
 import { ChangeRing, WordRing } from '../threads/ring.ts'
 import { PUBLISHER, Publishing } from './publishing.ts'
-import { sectionFault } from './section.ts'
+import { validateSection } from './section.ts'
 
-/** Most bytes of a batch. */
-const BATCH_BYTES = 1024 * 1024
-/** Changes that make a batch leave without waiting for company. */
-const ENOUGH_CHANGES = 1024
-/** Touches of one producer in one batch: nine producers' leave half of the bytes to changes. */
-const TOUCHES_EACH = 14_336
-/** Touches that make a batch leave, and how long fewer may wait, milliseconds. */
-const ENOUGH_TOUCHES = 16_384
-const TOUCH_MS = 1000
-/** How exactly it is known since when a change waits, milliseconds. */
-const MARK_MS = 50
+/** Maximum size of a batch. */
+const MAX_BATCH_BYTES = 1024 * 1024
+/** Number of waiting changes at which a batch is sent without lingering. */
+const FLUSH_CHANGES = 1024
+/**
+ * Maximum number of refreshes per producer and batch. With nine producers, half of the batch remains for
+ * changes.
+ */
+const MAX_REFRESHES_PER_PRODUCER = 14_336
+/** Number of waiting refreshes at which a batch is sent immediately. */
+const FLUSH_REFRESHES = 16_384
+const MAX_REFRESH_DELAY_MS = 1000
+/** Resolution of the recorded arrival times of changes. */
+const MARK_RESOLUTION_MS = 50
 
 type Part = { readonly producer: number; readonly first: number; readonly count: number }
-/** A batch that was handed over. `told`: its producers know what they will ever hear of it. */
-export type Parked = {
+/**
+ * A batch that was handed to the member and awaits commit. `told` is true once its producers have received
+ * their final outcome.
+ */
+export type PendingRingBatch = {
   readonly parts: readonly Part[]
-  /** Of the change that came first. */
+  /** Arrival time of the oldest change. */
   readonly sinceMs: number
   told: boolean
 }
@@ -40,7 +46,7 @@ type Producer = {
   readonly touches: WordRing
   readonly outcomes: OutcomeRing
   readonly eventFd: number
-  /** What lay in the ring when. */
+  /** Ring positions with the times at which they were first seen. */
   readonly marks: Mark[]
   told: boolean
 }
@@ -49,29 +55,34 @@ export type RingFeedOptions = {
   readonly member: number
   readonly incarnation: number
   readonly producers: readonly ProducerBuffers[]
-  /** `--consistency relaxed`: a change counts as applied when it is taken from its ring. */
+  /**
+   * True for `--consistency relaxed`: a change is reported as applied as soon as it is taken from its ring.
+   */
   readonly relaxed: boolean
-  /** As `next` is told it. */
+  /** The clock whose time is also passed to `next`. */
   readonly now: () => number
-  /** Cluster time as applied, milliseconds. */
+  /** Returns the applied cluster time in milliseconds. */
   readonly timeMs: () => number
   readonly lastBatch: (member: number) => { incarnation: number; number: number }
-  /** The first entry of a cluster, while it is not applied yet. */
+  /** Returns the cluster's bootstrap entry, or null once it has been applied. */
   readonly birth: () => Uint8Array | null
 }
 
-export class RingFeed implements Feed<Parked> {
+export class RingFeed implements Feed<PendingRingBatch> {
   private readonly o: RingFeedOptions
   private readonly producers: readonly Producer[]
-  private readonly writer = new BatchWriter(BATCH_BYTES)
-  private readonly touched = new Int32Array(TOUCHES_EACH)
+  private readonly writer = new BatchWriter(MAX_BATCH_BYTES)
+  private readonly refreshBuffer = new Int32Array(MAX_REFRESHES_PER_PRODUCER)
   readonly publishing = new Publishing()
-  /** Handed over and not applied, in the order of their numbers. */
-  private readonly parked: Parked[] = []
-  private turn = 0
+  /** Batches handed to the member and not yet applied, ordered by batch number. */
+  private readonly pending: PendingRingBatch[] = []
+  private firstProducer = 0
   private lastMs = Number.NEGATIVE_INFINITY
-  private touchMs = Number.POSITIVE_INFINITY
-  /** Batches with changes that were committed, and how long the first change of each waited, together. */
+  private refreshDueMs = Number.POSITIVE_INFINITY
+  /**
+   * Number of committed batches that contained changes. `answeredMs` sums the latency of each one's oldest
+   * change.
+   */
   answeredBatches = 0
   answeredMs = 0
   changes = 0
@@ -91,7 +102,7 @@ export class RingFeed implements Feed<Parked> {
     }))
   }
 
-  /** Changes wait: somebody counts the milliseconds until they are answered. For touches nobody does. */
+  /** Returns true if changes are waiting. Refreshes do not count, because no client is waiting for them. */
   waiting(): boolean {
     return this.publishing.count > 0 || this.producers.some((p) => p.changes.available() > 0)
   }
@@ -100,10 +111,10 @@ export class RingFeed implements Feed<Parked> {
     return this.o.relaxed
   }
 
-  /** Nothing of ours is on its way. */
+  /** True if no changes or refreshes are queued or in flight. */
   get idle(): boolean {
     return (
-      this.parked.length === 0 && !this.waiting() && this.producers.every((p) => p.touches.available() === 0)
+      this.pending.length === 0 && !this.waiting() && this.producers.every((p) => p.touches.available() === 0)
     )
   }
 
@@ -116,32 +127,33 @@ export class RingFeed implements Feed<Parked> {
       changes += waiting
       touches += p.touches.available()
     }
-    if (changes >= ENOUGH_CHANGES || touches >= ENOUGH_TOUCHES) return nowMs
-    if (touches > 0 && this.touchMs === Number.POSITIVE_INFINITY) this.touchMs = nowMs + TOUCH_MS
-    const company = changes > 0 ? this.lastMs + lingerMs : Number.POSITIVE_INFINITY
-    return Math.min(company, touches > 0 ? this.touchMs : Number.POSITIVE_INFINITY)
+    if (changes >= FLUSH_CHANGES || touches >= FLUSH_REFRESHES) return nowMs
+    if (touches > 0 && this.refreshDueMs === Number.POSITIVE_INFINITY)
+      this.refreshDueMs = nowMs + MAX_REFRESH_DELAY_MS
+    const lingerEndMs = changes > 0 ? this.lastMs + lingerMs : Number.POSITIVE_INFINITY
+    return Math.min(lingerEndMs, touches > 0 ? this.refreshDueMs : Number.POSITIVE_INFINITY)
   }
 
   private mark(p: Producer, waiting: number, nowMs: number): void {
     const tail = (p.changes.head + waiting) | 0
     const last = p.marks.at(-1)
-    if (last !== undefined && nowMs < last.ms + MARK_MS) last.tail = tail
+    if (last !== undefined && nowMs < last.ms + MARK_RESOLUTION_MS) last.tail = tail
     else if (last?.tail !== tail) p.marks.push({ tail, ms: nowMs })
   }
 
-  next(number: number, nowMs: number): Fed<Parked> | null {
+  next(number: number, nowMs: number): Fed<PendingRingBatch> | null {
     const { writer, producers } = this
     const parts: Part[] = []
     writer.begin(this.o.member, this.o.incarnation, number)
-    // Touches first: they are small, and have left their ring when they are looked at.
+    // Add refreshes first: they are small, and draining removes them from the ring, so they must fit.
     producers.forEach(({ touches }, producer) => {
-      const taken = touches.drain(this.touched, 0, TOUCHES_EACH)
-      if (taken > 0) this.touches += writer.addTouches(producer, this.touched, taken)
+      const taken = touches.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_PRODUCER)
+      if (taken > 0) this.touches += writer.addTouches(producer, this.refreshBuffer, taken)
     })
-    // Another one begins each time, so that none starves when a batch is full.
+    // Rotate the starting producer, so that none starves when batches are full.
     let sinceMs = Math.min(nowMs, this.publishing.sinceMs)
     for (let i = 0; i < producers.length; i++) {
-      const producer = (this.turn + i) % producers.length
+      const producer = (this.firstProducer + i) % producers.length
       const p = producers[producer]!
       const first = p.changes.head
       const count = writer.addChanges(producer, p.changes, first, p.changes.available())
@@ -156,12 +168,12 @@ export class RingFeed implements Feed<Parked> {
       this.changes += published.count
       parts.push(published)
     }
-    this.turn++
+    this.firstProducer++
     this.lastMs = nowMs
-    this.touchMs = Number.POSITIVE_INFINITY
+    this.refreshDueMs = Number.POSITIVE_INFINITY
     if (writer.empty) return null
     const content = { parts, sinceMs, told: this.o.relaxed }
-    this.parked.push(content)
+    this.pending.push(content)
     if (this.o.relaxed) {
       this.push(content, APPLIED)
       this.tell()
@@ -174,31 +186,35 @@ export class RingFeed implements Feed<Parked> {
     while (p.marks[0] !== undefined && ((p.marks[0].tail - p.changes.head) | 0) <= 0) p.marks.shift()
   }
 
-  /** The machine took a part of a batch: the producer hears of it with `tell`. */
+  /**
+   * Called when the state machine has applied one producer's part of a batch. The next `tell` publishes the
+   * outcome.
+   */
   part(member: number, incarnation: number, producer: number, first: number, count: number): void {
     if (member !== this.o.member || incarnation !== this.o.incarnation) return
-    // Batches are applied in the order of their numbers, so this part is of the oldest one.
-    if (this.parked[0]?.told === false) this.say(producer, first, count, APPLIED)
+    // Batches are applied in order, so this part belongs to the oldest pending batch.
+    if (this.pending[0]?.told === false) this.queueOutcome(producer, first, count, APPLIED)
   }
 
-  /** The machine took a batch. */
+  /** Called when the state machine has applied a whole batch. */
   batch(member: number, incarnation: number): void {
     if (member !== this.o.member || incarnation !== this.o.incarnation) return
-    const content = this.parked.shift()
+    const content = this.pending.shift()
     if (content === undefined || content.parts.length === 0) return
     this.answeredBatches++
     this.answeredMs += this.o.now() - content.sinceMs
   }
 
-  end(content: Parked, outcome: 'applied' | 'refused' | 'unknown'): void {
+  end(content: PendingRingBatch, outcome: 'applied' | 'refused' | 'unknown'): void {
     if (!content.told) {
       const changes = this.push(content, OUTCOMES[outcome])
       if (outcome === 'refused') this.refused += changes
       if (outcome === 'unknown') this.unknown += changes
     }
     content.told = true
-    // Unknown: the log may still decide it, and its parts must not be told then.
-    if (outcome !== 'unknown') this.parked.splice(this.parked.indexOf(content), 1)
+    // A batch with an unknown outcome may still commit. Keep it, so that its parts are not reported a second
+    // time.
+    if (outcome !== 'unknown') this.pending.splice(this.pending.indexOf(content), 1)
   }
 
   refuseWaiting(): number {
@@ -206,11 +222,11 @@ export class RingFeed implements Feed<Parked> {
     this.producers.forEach((p, number) => {
       const count = p.changes.available()
       if (count > 0) {
-        this.say(number, p.changes.head, count, REFUSED)
+        this.queueOutcome(number, p.changes.head, count, REFUSED)
         this.take(p, count)
         changes += count
       }
-      while (p.touches.drain(this.touched, 0, this.touched.length) > 0);
+      while (p.touches.drain(this.refreshBuffer, 0, this.refreshBuffer.length) > 0);
     })
     this.refused += changes
     return changes
@@ -221,7 +237,7 @@ export class RingFeed implements Feed<Parked> {
     this.producers.forEach((p, number) => {
       for (let m = p.marks[0]; m !== undefined && m.ms < beforeMs; m = p.marks[0]) {
         const count = (m.tail - p.changes.head) | 0
-        this.say(number, p.changes.head, count, UNKNOWN)
+        this.queueOutcome(number, p.changes.head, count, UNKNOWN)
         this.take(p, count)
         changes += count
       }
@@ -230,7 +246,7 @@ export class RingFeed implements Feed<Parked> {
     return changes
   }
 
-  /** Makes the outcomes visible and wakes the front ends that sleep. */
+  /** Publishes the queued outcomes and wakes sleeping front ends. */
   tell(): void {
     for (const p of this.producers) {
       if (!p.told) continue
@@ -251,7 +267,7 @@ export class RingFeed implements Feed<Parked> {
   }
 
   fits(section: Uint8Array, member: number, incarnation: number, number: number): boolean {
-    return sectionFault(section, member, incarnation, number) === null
+    return validateSection(section, member, incarnation, number) === null
   }
 
   timeMs(): number {
@@ -262,16 +278,16 @@ export class RingFeed implements Feed<Parked> {
     return this.o.lastBatch(member)
   }
 
-  private push(content: Parked, outcome: Outcome): number {
+  private push(content: PendingRingBatch, outcome: Outcome): number {
     let changes = 0
     for (const { producer, first, count } of content.parts) {
-      this.say(producer, first, count, outcome)
+      this.queueOutcome(producer, first, count, outcome)
       changes += count
     }
     return changes
   }
 
-  private say(producer: number, first: number, count: number, outcome: Outcome): void {
+  private queueOutcome(producer: number, first: number, count: number, outcome: Outcome): void {
     if (producer === PUBLISHER) {
       this.publishing.say(first, count, outcome)
       return
@@ -284,6 +300,6 @@ export class RingFeed implements Feed<Parked> {
 }
 
 const OUTCOMES = { applied: APPLIED, refused: REFUSED, unknown: UNKNOWN } as const
-/** Word of an outcome ring's control block that a front end sleeps on. */
+/** Index of the word in an outcome ring's control block on which a front end sleeps. */
 const SLEEPING = 32
 const ONE = new Uint8Array(new BigUint64Array([1n]).buffer)

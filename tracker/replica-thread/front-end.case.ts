@@ -1,4 +1,4 @@
-// A front end by hand and a replica in its thread, for the tests of both.
+// Test helpers: a fake front end, and a replica running in its own thread.
 
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -16,20 +16,18 @@ import type { ReplicaOptions } from './messages.ts'
 
 export const MEMORY = 32 * 1024 * 1024
 
-/** A front end by hand. */
+/** A fake front end that writes changes directly into its ring buffer. */
 export class FrontEnd {
   readonly buffers: ProducerBuffers = producerBuffers(1024, 1024)
   readonly changes = new ChangeRing(this.buffers.changes)
   readonly outcomes = new OutcomeRing(this.buffers.outcomes)
   readonly control: Control
-  /** Set when the replica is no more, so that nobody waits for it. */
+  /** Set when the replica has failed, so that `join` throws instead of waiting. */
   dead: Error | null = null
   constructor(control: SharedArrayBuffer) {
     this.control = new Control(control)
   }
-  /**
-   * Joins peers first..first+count-1 to the swarm `hash`; returns their outcomes as [first, count, outcome].
-   */
+  /** Adds peers first..first+count-1 to swarm `hash`. Returns their outcomes as [first, count, outcome]. */
   async join(hash: number, first: number, count: number): Promise<number[][]> {
     const from = this.changes.tail
     for (let i = 0; i < count; i++) {
@@ -37,7 +35,7 @@ export class FrontEnd {
       const at = this.changes.at(this.changes.tail)
       w.fill(0, at, at + 24)
       w[at] = PUT | SEEDER | (6881 << 16)
-      w[at + 1] = 0x08000001 + ((first + i) << 8) // the host's bytes: a public address
+      w[at + 1] = 0x08000001 + ((first + i) << 8) // a public IPv4 address, in host byte order
       w.fill(hash, at + WORD_HASH, at + WORD_HASH + 5)
       w[at + WORD_TAG] = first + i + 1
       this.changes.tail++
@@ -45,14 +43,14 @@ export class FrontEnd {
     this.changes.publish()
     this.control.wakeReplica()
     const out: number[][] = []
-    for (let answered = 0; answered < count; ) {
+    for (let completed = 0; completed < count; ) {
       if (this.dead !== null) throw this.dead
       this.outcomes.sleeping(true)
       if (!this.outcomes.available()) await Atomics.waitAsync(this.outcomes.control, 32, 1, 1000).value
       this.outcomes.sleeping(false)
       while (this.outcomes.next()) {
         out.push([this.outcomes.first - from, this.outcomes.count, this.outcomes.outcome])
-        answered += this.outcomes.count
+        completed += this.outcomes.count
       }
     }
     return out

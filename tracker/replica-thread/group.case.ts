@@ -1,5 +1,4 @@
-// Replicas in threads of their own, over real sockets, TLS and disks, with front ends by hand.
-// Refuses: to be run by itself.
+// Test helpers: a cluster of replica threads with real sockets, TLS and disks, and fake front ends.
 
 import assert from 'node:assert/strict'
 import { createServer } from 'node:net'
@@ -11,7 +10,7 @@ import { FrontEnd, MEMORY, withDir } from './front-end.case.ts'
 import { openReplica, type ReplicaHandle } from './handle.ts'
 import type { ReplicaOptions } from './messages.ts'
 
-export type One = { readonly name: string; readonly handle: ReplicaHandle; readonly front: FrontEnd }
+export type TestReplica = { readonly name: string; readonly handle: ReplicaHandle; readonly front: FrontEnd }
 
 const freePorts = async (count: number): Promise<number[]> => {
   const servers = Array.from({ length: count }, () => createServer())
@@ -41,7 +40,7 @@ export class Group {
   static async in(dir: string, ports: number): Promise<Group> {
     return new Group(dir, await freePorts(ports))
   }
-  /** After a failure: nothing is left that would keep the process. */
+  /** Stops all replicas after a failed test, so that the process can exit. */
   abandon(): void {
     for (const handle of this.handles) void handle.stop({ purge: false }).catch(() => {})
   }
@@ -50,7 +49,7 @@ export class Group {
     voters: number,
     change: Partial<NonNullable<ReplicaOptions['cluster']>> = {},
     dataDir = join(this.dir, `r${i}`),
-  ): Promise<One> {
+  ): Promise<TestReplica> {
     const control = controlBuffer()
     const front = new FrontEnd(control)
     const address = (n: number): string => `127.0.0.1:${this.ports[n]}`
@@ -68,9 +67,9 @@ export class Group {
       snapshotLogBytes: 64 * 1024 * 1024,
       version: `1.2.${i}`,
       controlAddress: `127.0.0.1:${i}`,
-      // Changes get their outcome however busy the machine is.
+      // Long enough that changes do not time out on a busy machine.
       parkForMs: 60_000,
-      onNote: (sentence) => this.notes.push(`r${i}: ${sentence}`),
+      onNote: (reason) => this.notes.push(`r${i}: ${reason}`),
       cluster: {
         address: address(i),
         host: '127.0.0.1',
@@ -105,6 +104,11 @@ export const withGroup = (ports: number, run: (group: Group, dir: string) => Pro
     })
   })
 
-export const applied = async (one: One, hash: number, first: number, count: number): Promise<void> => {
+export const applied = async (
+  one: TestReplica,
+  hash: number,
+  first: number,
+  count: number,
+): Promise<void> => {
   for (const [, , outcome] of await one.front.join(hash, first, count)) assert.equal(outcome, APPLIED)
 }

@@ -1,4 +1,4 @@
-// The replica as the main thread sees it: a real thread, a real disk, changes through real rings.
+// Tests the replica through its main-thread handle, with a real thread, disk and ring buffers.
 
 import assert from 'node:assert/strict'
 import { cp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
@@ -14,7 +14,7 @@ import { ReplicaFailed } from './handle.ts'
 import type { ReplicaOptions } from './messages.ts'
 
 for (const logStore of ['classic-level', 'lmdb'] as const)
-  test(`${logStore}: what was answered is there after a stop, a restart and a snapshot`, () =>
+  test(`${logStore}: acknowledged changes survive restarts and a snapshot`, () =>
     withDir(async (dir) => {
       let { handle, front, control } = await started(dir, { logStore })
       assert.equal(control.state, SERVING)
@@ -44,7 +44,7 @@ for (const logStore of ['classic-level', 'lmdb'] as const)
       assert.deepEqual(await readdir(join(dir, 'replica')), [])
     }))
 
-test('outcomes come in order, once each, from several front ends', () =>
+test('each of several front ends receives its outcomes exactly once and in order', () =>
   withDir(async (dir) => {
     const buffer = controlBuffer()
     const fronts = [new FrontEnd(buffer), new FrontEnd(buffer), new FrontEnd(buffer)]
@@ -65,7 +65,7 @@ test('outcomes come in order, once each, from several front ends', () =>
     await handle.stop({ purge: false })
   }))
 
-test('the log is cut while changes go on, and an idle leader lets time pass', () =>
+test('the log is compacted under load, and an idle leader advances the cluster time', () =>
   withDir(async (dir) => {
     let { handle, front } = await started(dir, { snapshotLogBytes: 64 * 1024 })
     for (let i = 0; i < 60; i++) await front.join(i, 0, 100)
@@ -81,7 +81,7 @@ test('the log is cut while changes go on, and an idle leader lets time pass', ()
     await handle.stop({ purge: false })
   }))
 
-test('settings are proposed, and outlive a restart', () =>
+test('proposed settings survive a restart', () =>
   withDir(async (dir) => {
     let { handle } = await started(dir)
     assert.equal(await handle.propose(settingsEntry({ numwantDefault: 33 })), 'committed')
@@ -92,7 +92,7 @@ test('settings are proposed, and outlive a restart', () =>
     await handle.stop({ purge: false })
   }))
 
-const refusal = async (dir: string, change: Partial<ReplicaOptions>): Promise<ReplicaFailed> => {
+const startupError = async (dir: string, change: Partial<ReplicaOptions>): Promise<ReplicaFailed> => {
   try {
     const { handle } = await started(dir, change)
     await handle.stop({ purge: false })
@@ -103,24 +103,25 @@ const refusal = async (dir: string, change: Partial<ReplicaOptions>): Promise<Re
   return assert.fail('it started')
 }
 
-test('a directory in use, of another name or store, too little memory: refused with a reason', () =>
+test('startup fails with a reason on a locked directory, a different name or log store, or too little memory', () =>
   withDir(async (dir) => {
     const { handle } = await started(dir)
-    const locked = await refusal(dir, {})
+    const locked = await startupError(dir, {})
     assert.deepEqual([locked.kind, locked.exitCode], ['locked', 74])
     assert.match(locked.message, /in use/)
     await handle.stop({ purge: false })
-    assert.match((await refusal(dir, { name: 'r1' })).message, /belongs to "r0"/)
-    assert.equal((await refusal(dir, { logStore: 'lmdb' })).kind, 'format')
-    assert.match((await refusal(dir, { memoryBytes: MEMORY / 2 })).message, /--memory/)
+    assert.match((await startupError(dir, { name: 'r1' })).message, /belongs to "r0"/)
+    assert.equal((await startupError(dir, { logStore: 'lmdb' })).kind, 'format')
+    assert.match((await startupError(dir, { memoryBytes: MEMORY / 2 })).message, /--memory/)
     await (await started(dir)).handle.stop({ purge: false })
   }))
 
-test('a damaged log is refused, and says what to do', () =>
+test('startup fails on a corrupt log and says how to recover', () =>
   withDir(async (dir) => {
     const { handle, front } = await started(dir)
     for (let i = 0; i < 5; i++) await front.join(1, i * 50, 50)
-    // As after a kill: the store as it lies there, with four bytes of the middle flipped.
+    // Copy the live store, as a kill would leave it, and flip four bytes in the middle of its write-ahead
+    // log.
     const copy = `${dir}-copy`
     await cp(dir, copy, { recursive: true })
     await handle.stop({ purge: false })
@@ -129,20 +130,22 @@ test('a damaged log is refused, and says what to do', () =>
     const bytes = await readFile(wal)
     for (let i = 0; i < 4; i++) bytes[(bytes.length >> 1) + i]! ^= 0xff
     await writeFile(wal, bytes)
-    const damaged = await refusal(copy, {})
+    const damaged = await startupError(copy, {})
     await rm(copy, { recursive: true })
     assert.deepEqual([damaged.kind, damaged.exitCode], ['damaged', 74])
     assert.match(damaged.message, /delete this data directory/)
   }))
 
-test('a thread that ends by itself is heard of, with everything that was asked of it', () =>
+test('a thread crash resolves `failed` and rejects pending and later requests', () =>
   withDir(async (dir) => {
     const { handle } = await started(dir)
-    // A settings entry whose text is no JSON: nobody proposes one, and applying it is a bug.
-    const fate = handle.propose(new Uint8Array(new Int32Array([2 | (1 << 8), 0, 0, 4, 0x78787878]).buffer))
-    const why = await handle.failed
-    assert.deepEqual([why.kind, why.exitCode], ['bug', 70])
-    await assert.rejects(fate, ReplicaFailed)
+    // A settings entry with invalid JSON. No real code proposes one, so applying it is treated as a bug.
+    const proposal = handle.propose(
+      new Uint8Array(new Int32Array([2 | (1 << 8), 0, 0, 4, 0x78787878]).buffer),
+    )
+    const failure = await handle.failed
+    assert.deepEqual([failure.kind, failure.exitCode], ['bug', 70])
+    await assert.rejects(proposal, ReplicaFailed)
     await assert.rejects(handle.status(), ReplicaFailed)
     await handle.stop({ purge: false })
   }))

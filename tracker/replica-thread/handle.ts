@@ -1,11 +1,11 @@
-// The main thread's side of the replica: starts its thread, asks it, stops it, and hears of its end.
-// Refuses: to keep anything alive: when the thread ends, `failed` says why and the process must end too.
+// The main thread's handle to the replica thread: starts it, sends it commands and stops it. The thread is
+// never restarted. If it exits, `failed` gives the reason and the process must exit too.
 
 import { Worker } from 'node:worker_threads'
 import { COPY, INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import type { Outcome } from '../replica/batches/proposals.ts'
-import type { Reply } from '../replica/membership/desk.ts'
-import type { Request } from '../replica/membership/requests.ts'
+import type { MembershipReply } from '../replica/membership/desk.ts'
+import type { MembershipRequest } from '../replica/membership/requests.ts'
 import type { Pem } from '../replica/transport/certificates.ts'
 import type { Fault } from '../replica/transport/transport.ts'
 import type { StoreBuffers } from '../swarm/layout.ts'
@@ -13,74 +13,81 @@ import { filledParts } from '../swarm/snapshot.ts'
 import { Store } from '../swarm/store.ts'
 import { Control } from '../threads/state.ts'
 import type {
-  Answers,
   FailureKind,
-  News,
-  OrderBody,
   OwnFault,
+  ReplicaCommandBody,
   ReplicaOptions,
+  ReplicaResponses,
   ReplicaStatus,
+  ReplicaThreadEvent,
   TimelineEvent,
 } from './messages.ts'
 
 /**
- * Of the replica thread's heap, MiB: what it allocates dies young, and V8 would let it lie around up to 48.
+ * Young generation limit of the replica thread. Its allocations are short-lived, and V8's default would let
+ * up to 48 MiB of garbage accumulate.
  */
-const YOUNG_MIB = 6
+const YOUNG_GENERATION_MIB = 6
 
 export type OpenOptions = ReplicaOptions & {
-  /** What a starting replica waits for, whenever that changes; '' once it waits for nothing. */
+  /**
+   * Receives progress messages, such as what startup is waiting for. '' means that it is no longer waiting.
+   */
   readonly onNote?: (sentence: string) => void
-  /** Network keys, as they change. */
+  /** Source of network key updates. */
   readonly keys?: { follow(take: (keys: readonly string[]) => void): void }
-  /** Addresses of the peers file, as they change. */
+  /** Source of updates to the addresses in the peers file. */
   readonly introducers?: { follow(take: (addresses: readonly string[]) => void): void } | null
-  /** Certificates for other replicas, as they change. */
+  /** Source of replica certificate updates. */
   readonly certificates?: { follow(take: (pem: Pem) => void): void } | null
-  /** Ends a start that still waits for others. */
+  /** Aborts a startup that is still waiting for other replicas. */
   readonly signal?: AbortSignal
 }
 
 export interface ReplicaHandle {
   readonly store: StoreBuffers
   status(): Promise<ReplicaStatus>
-  /** One entry of its own: settings, access lists. 'unknown': not known in time; it may still take effect. */
+  /**
+   * Proposes a standalone entry, such as settings or access lists. 'unknown' means that it timed out and may
+   * still commit.
+   */
   propose(entry: Uint8Array): Promise<Outcome>
-  /** A record of swarm/publications.ts goes with the changes of the front ends. */
-  publish(record: Int32Array): Promise<Answers['publish']>
-  /** Resolves with the snapshot's index once it is on disk and the log is cut. */
+  /** Submits a publication record (see swarm/publications.ts), batched with the front ends' changes. */
+  publish(record: Int32Array): Promise<ReplicaResponses['publish']>
+  /** Takes a snapshot. Resolves with its index once it is on disk and the log is compacted. */
   snapshot(): Promise<number>
   /**
-   * Adds, promotes, demotes or removes a member, or moves leadership; only the leader does. The sentence is
-   * for people.
+   * Adds, promotes, demotes or removes a member, or transfers leadership. Succeeds only on the leader. The
+   * reply includes a human-readable message.
    */
-  members(request: Request): Promise<Reply>
-  /** Those after number `since`, oldest first: the last 1,000 are kept. */
+  members(request: MembershipRequest): Promise<MembershipReply>
+  /** Returns the events after number `since`, oldest first. The last 1,000 are kept. */
   events(since: number): Promise<readonly TimelineEvent[]>
-  /** Adds one: somebody asked for a change. `everywhere`: to those of all members. */
+  /** Adds an audit event. With `everywhere`, it is replicated to the event logs of all members. */
   note(detail: string, everywhere: boolean): void
   /**
-   * A fault between this replica and another one, or null to end it; false: no such member, or not allowed.
+   * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns false
+   * if the member is unknown or fault injection is disabled.
    */
   fault(member: number, fault: Fault | null): Promise<boolean>
-  /** False: not allowed. */
+  /** Injects a fault into this replica. Returns false if fault injection is disabled. */
   ownFault(fault: OwnFault): Promise<boolean>
   /**
-   * `on`: leads no more if anybody else can, and does not come to lead; it goes on answering. Resolves with
-   * what came of it once leadership is elsewhere.
+   * Starts or cancels draining. A draining replica keeps serving, but avoids leadership if another member can
+   * lead. Resolves with a human-readable result.
    */
   drain(on: boolean): Promise<string>
-  /** A snapshot of now as a portable file, without keys, piece by piece. */
+  /** Takes a snapshot and streams it in chunks as a backup file, with the secret keys removed. */
   save(): Promise<{ readonly totalBytes: number; readonly pieces: AsyncGenerator<Uint8Array> }>
-  /** Why this replica is no member any more; '' while it is one. */
+  /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
   removed(): string
-  /** Why another member does not let this start of it in; '' while none says so. */
+  /** Returns the reason why another member rejects this incarnation, or '' if none does. */
   unwelcome(): string
-  /** What is in the rings is still committed. `purge`: then deletes the log. */
+  /** Stops the replica after committing the changes left in the rings. With `purge`, also deletes the log. */
   stop(options: { readonly purge: boolean }): Promise<void>
-  /** Resolves when announces are answered for the first time. */
+  /** Resolves when the replica first becomes able to serve announces. */
   readonly serving: Promise<void>
-  /** Resolves when the thread ends without having been told to. */
+  /** Resolves if the thread exits without having been stopped. */
   readonly failed: Promise<ReplicaFailed>
 }
 
@@ -99,7 +106,7 @@ const EXIT_CODES: Record<FailureKind, number> = {
   bug: INTERNAL,
 }
 
-/** Why there is no replica (any more), with the exit code that the process should end with. */
+/** The reason why the replica failed to start or exited, with the matching process exit code. */
 export class ReplicaFailed extends Error {
   override readonly name = 'ReplicaFailed'
   readonly kind: FailureKind
@@ -112,11 +119,11 @@ export class ReplicaFailed extends Error {
   }
 }
 
-type Asked = { readonly resolve: (value: never) => void; readonly reject: (error: Error) => void }
+type PendingCommand = { readonly resolve: (value: never) => void; readonly reject: (error: Error) => void }
 
 /**
- * Starts the replica; resolves when its table can be read (it may still be WAITING for a leader). Rejects:
- * ReplicaFailed.
+ * Starts the replica thread. Resolves when its swarm table is readable, which may be before there is a
+ * leader. Rejects with ReplicaFailed.
  */
 export const openReplica = ({
   onNote,
@@ -128,71 +135,71 @@ export const openReplica = ({
 }: OpenOptions): Promise<ReplicaHandle> => {
   const worker = new Worker(new URL('./thread.ts', import.meta.url), {
     ...{ name: 'replica', workerData: options, transferList: options.relays ? [options.relays] : [] },
-    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MIB },
+    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
   })
   const control = new Control(options.control)
-  const asked = new Map<number, Asked>()
+  const pending = new Map<number, PendingCommand>()
   let count = 0
   let stopping = false
-  let why: ReplicaFailed | null = null
-  const said = { note: '', removed: '', unwelcome: '' }
-  const failed = promised<ReplicaFailed>()
-  const serving = promised<void>()
-  const opened = promised<ReplicaHandle>()
-  const ended = promised<void>()
-  const ask: Ask = (order) =>
+  let failure: ReplicaFailed | null = null
+  const lastMessages = { note: '', removed: '', unwelcome: '' }
+  const failed = deferred<ReplicaFailed>()
+  const serving = deferred<void>()
+  const opened = deferred<ReplicaHandle>()
+  const ended = deferred<void>()
+  const send: SendCommand = (command) =>
     new Promise((resolve, reject) => {
-      if (why !== null) return reject(why)
+      if (failure !== null) return reject(failure)
       count++
-      asked.set(count, { resolve, reject })
-      worker.postMessage({ ...order, number: count })
+      pending.set(count, { resolve, reject })
+      worker.postMessage({ ...command, number: count })
     })
   const handle = (store: StoreBuffers): ReplicaHandle => ({
     store,
     serving: serving.promise,
     failed: failed.promise,
-    status: () => ask({ kind: 'status' }),
-    propose: (entry) => ask({ kind: 'propose', entry }),
-    publish: (record) => ask({ kind: 'publish', record }),
-    snapshot: () => ask({ kind: 'snapshot' }),
-    members: (request) => ask({ kind: 'members', request }),
-    events: (since) => ask({ kind: 'events', since }),
-    note: (detail, everywhere) => void ask({ kind: 'note', detail, everywhere }).catch(() => {}),
-    fault: (member, fault) => ask({ kind: 'fault', member, fault }),
+    status: () => send({ kind: 'status' }),
+    propose: (entry) => send({ kind: 'propose', entry }),
+    publish: (record) => send({ kind: 'publish', record }),
+    snapshot: () => send({ kind: 'snapshot' }),
+    members: (request) => send({ kind: 'members', request }),
+    events: (since) => send({ kind: 'events', since }),
+    note: (detail, everywhere) => void send({ kind: 'note', detail, everywhere }).catch(() => {}),
+    fault: (member, fault) => send({ kind: 'fault', member, fault }),
     ownFault: (fault) => {
       control.goOn()
-      return ask({ kind: 'own fault', fault })
+      return send({ kind: 'own fault', fault })
     },
-    drain: (on) => ask({ kind: 'drain', on }),
-    save: () => saveBy(ask),
-    removed: () => said.removed,
-    unwelcome: () => said.unwelcome,
+    drain: (on) => send({ kind: 'drain', on }),
+    save: () => streamBackup(send),
+    removed: () => lastMessages.removed,
+    unwelcome: () => lastMessages.unwelcome,
     stop: async ({ purge }) => {
       stopping = true
       control.goOn()
-      if (why === null) await ask({ kind: 'stop', purge })
+      if (failure === null) await send({ kind: 'stop', purge })
       await ended.promise
     },
   })
   const stopEarly = (): void => worker.postMessage({ kind: 'stop', number: 0, purge: false })
   const fail = (error: ReplicaFailed): void => {
-    why ??= signal?.aborted === true ? new ReplicaFailed('stopped', 'stopped before it answered') : error
-    for (const { reject } of asked.values()) reject(why)
-    asked.clear()
-    opened.reject(why)
-    if (!stopping) failed.resolve(why)
+    failure ??= signal?.aborted === true ? new ReplicaFailed('stopped', 'stopped before it answered') : error
+    for (const { reject } of pending.values()) reject(failure)
+    pending.clear()
+    opened.reject(failure)
+    if (!stopping) failed.resolve(failure)
   }
-  worker.on('message', (news: News) => {
-    if (news.kind === 'open' && signal?.aborted === true) stopEarly()
-    else if (news.kind === 'open') opened.resolve(handle(news.store))
-    else if (news.kind === 'serving') serving.resolve()
-    else if (news.kind === 'note' || news.kind === 'removed' || news.kind === 'unwelcome') {
-      said[news.kind] = news.sentence
-      onNote?.(news.sentence)
-    } else if (news.kind === 'failed') fail(new ReplicaFailed(news.failure, news.message, news.stack))
-    else if (news.kind === 'answer') asked.get(news.number)?.resolve(news.value as never)
-    else asked.get(news.number)?.reject(new Error(news.message))
-    if (news.kind === 'answer' || news.kind === 'error') asked.delete(news.number)
+  worker.on('message', (event: ReplicaThreadEvent) => {
+    if (event.kind === 'open' && signal?.aborted === true) stopEarly()
+    else if (event.kind === 'open') opened.resolve(handle(event.store))
+    else if (event.kind === 'serving') serving.resolve()
+    else if (event.kind === 'note' || event.kind === 'removed' || event.kind === 'unwelcome') {
+      lastMessages[event.kind] = event.sentence
+      onNote?.(event.sentence)
+    } else if (event.kind === 'failed') fail(new ReplicaFailed(event.failure, event.message, event.stack))
+    else if (event.kind === 'answer') pending.get(event.number)?.resolve(event.value as never)
+    else pending.get(event.number)?.reject(new Error(event.message))
+    if (event.kind === 'answer' || event.kind === 'error') pending.delete(event.number)
   })
   signal?.addEventListener('abort', stopEarly)
   keys?.follow((now) => worker.postMessage({ kind: 'keys', number: 0, keys: now }))
@@ -207,7 +214,7 @@ export const openReplica = ({
   return opened.promise.then((replica) => inHugePages(replica, ended.promise))
 }
 
-/** What the table fills lies in huge pages, where there are any, for as long as there is a replica. */
+/** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
 async function inHugePages(replica: ReplicaHandle, ended: Promise<void>): Promise<ReplicaHandle> {
   const native = await import('../native/huge-pages.ts').catch(() => null)
   const store = new Store(replica.store)
@@ -215,16 +222,18 @@ async function inHugePages(replica: ReplicaHandle, ended: Promise<void>): Promis
   return replica
 }
 
-type Ask = <K extends keyof Answers>(order: Extract<OrderBody, { kind: K }>) => Promise<Answers[K]>
+type SendCommand = <K extends keyof ReplicaResponses>(
+  command: Extract<ReplicaCommandBody, { kind: K }>,
+) => Promise<ReplicaResponses[K]>
 
-async function saveBy(ask: Ask): ReturnType<ReplicaHandle['save']> {
-  const { id, totalBytes } = await ask({ kind: 'save' })
-  const piece = () => ask({ kind: 'piece', id })
-  return { totalBytes, pieces: piecesOf(piece, () => void ask({ kind: 'unsave', id }).catch(() => {})) }
+async function streamBackup(send: SendCommand): ReturnType<ReplicaHandle['save']> {
+  const { id, totalBytes } = await send({ kind: 'save' })
+  const piece = () => send({ kind: 'piece', id })
+  return { totalBytes, pieces: chunksOf(piece, () => void send({ kind: 'unsave', id }).catch(() => {})) }
 }
 
-/** Read ahead by nothing: a reader that is slow holds the file, and nobody else, up. */
-async function* piecesOf(
+/** Yields backup chunks on demand, without read-ahead. A slow reader delays only its own backup. */
+async function* chunksOf(
   next: () => Promise<Uint8Array | null>,
   end: () => void,
 ): AsyncGenerator<Uint8Array> {
@@ -235,13 +244,13 @@ async function* piecesOf(
   }
 }
 
-const promised = <T>(): {
+const deferred = <T>(): {
   promise: Promise<T>
   resolve: (value: T) => void
   reject: (error: Error) => void
 } => {
-  const made = Promise.withResolvers<T>()
-  // Nobody may be listening yet.
-  made.promise.catch(() => {})
-  return made
+  const resolvers = Promise.withResolvers<T>()
+  // Avoid an unhandled rejection if there is no listener yet.
+  resolvers.promise.catch(() => {})
+  return resolvers
 }

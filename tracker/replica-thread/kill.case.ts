@@ -1,5 +1,7 @@
-// A process with a replica that takes joins until it is killed; prints how many were answered, one line a
-// round. node kill.case.ts DIR
+// Child process for kill.slow.test.ts. Runs a replica and adds peers until it is killed, printing the number
+// of acknowledged peers after each round.
+//
+// Usage: node kill.case.ts DIR
 
 import { writeSync } from 'node:fs'
 import { APPLIED } from '../threads/outcome.ts'

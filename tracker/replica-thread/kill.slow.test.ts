@@ -1,4 +1,4 @@
-// kill -9 at any moment: every answered join is there after the restart.
+// Tests that every acknowledged peer survives kill -9 and a restart.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -8,10 +8,10 @@ import { test } from 'node:test'
 import { withDir } from './front-end.case.ts'
 
 /**
- * One life: runs until it has printed `lines` answers, then it is killed. Returns what it found and what it
- * answered.
+ * Runs the child process and kills it after `lines` rounds. Returns the number of peers that it found at
+ * startup and the number that it acknowledged.
  */
-const life = async (dir: string, lines: number): Promise<{ found: number; answered: number }> => {
+const runUntilKilled = async (dir: string, lines: number): Promise<{ found: number; answered: number }> => {
   const child = spawn(process.execPath, [join(import.meta.dirname, 'kill.case.ts'), dir], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
@@ -29,13 +29,13 @@ const life = async (dir: string, lines: number): Promise<{ found: number; answer
   return { found, answered }
 }
 
-test('kill -9 under load, again and again: no answered join is forgotten', () =>
+test('no acknowledged peer is lost after repeated kill -9 under load', () =>
   withDir(async (dir) => {
-    let promised = 0
+    let acknowledged = 0
     for (const lines of [1, 30, 7, 90, 2]) {
-      const { found, answered } = await life(dir, lines)
-      assert.ok(found >= promised, `${found} peers after ${promised} were answered`)
-      promised = Math.max(found, answered)
+      const { found, answered } = await runUntilKilled(dir, lines)
+      assert.ok(found >= acknowledged, `${found} peers after ${acknowledged} were answered`)
+      acknowledged = Math.max(found, answered)
     }
-    assert.ok(promised > 500)
+    assert.ok(acknowledged > 500)
   }))

@@ -1,14 +1,13 @@
-// What goes between the main thread and the replica's: how a replica is opened, the orders it takes, what
-// each of them is answered with, and the news it tells by itself. Types only, so that both sides stand on one
-// word. Refuses: anything that runs.
+// Types of the messages between the main thread and the replica thread: startup options, commands, their
+// responses, and the events that the replica thread emits.
 
 import type { MessagePort } from 'node:worker_threads'
 import type { Outcome } from '../replica/batches/proposals.ts'
 import type { ClusterEvent } from '../replica/events.ts'
 import type { Histogram } from '../replica/histogram.ts'
-import type { Reply } from '../replica/membership/desk.ts'
-import type { Raise } from '../replica/membership/level.ts'
-import type { Request } from '../replica/membership/requests.ts'
+import type { MembershipReply } from '../replica/membership/desk.ts'
+import type { VersionUpgrade } from '../replica/membership/level.ts'
+import type { MembershipRequest } from '../replica/membership/requests.ts'
 import type { TransferStatus } from '../replica/transfer/transfer.ts'
 import type { Pem } from '../replica/transport/certificates.ts'
 import type { Fault, RefusedDial } from '../replica/transport/transport.ts'
@@ -20,36 +19,39 @@ import type { Published } from './publishing.ts'
 export type ReplicaOptions = {
   readonly dataDir: string
   readonly name: string
-  /** `--id`: the number by which people call it; null or absent: that of its name. */
+  /** The member number shown to users (`--id`). If null or absent, it is derived from the name. */
   readonly id?: number | null
   readonly fsync: 'always' | 'interval'
   readonly logStore: 'classic-level' | 'lmdb'
-  /** Capacity of a new cluster; an old one refuses to start with less than it was born with. */
+  /**
+   * Table capacity of a new cluster. An existing cluster fails to start with less than it had at bootstrap.
+   */
   readonly memoryBytes: number
   readonly peerDetails: boolean
-  /** File of a saved table that a new cluster begins with. */
+  /** Backup file from which to bootstrap a new cluster. */
   readonly load?: string | null
-  /** Settings of a new cluster; an old one keeps those in its log. */
+  /** Bootstrap settings for a new cluster. An existing cluster uses those in its log. */
   readonly birthSettings: Settings
   readonly control: SharedArrayBuffer
-  /** Their order is their number in the log's batches. */
+  /** The front ends' ring buffers. A producer's array index identifies it in the log's batches. */
   readonly producers: readonly ProducerBuffers[]
-  /** To the front end that holds browsers (threads/relay.ts). */
+  /** Port to the WebSocket front end (see threads/relay.ts). */
   readonly relays?: MessagePort
-  /** A batch waits this long for company, milliseconds. */
+  /** How long a batch waits for more changes. */
   readonly lingerMs: number
-  /** Bytes of log after which a snapshot is taken and the log cut. */
+  /** Log size at which a snapshot is taken and the log is compacted. */
   readonly snapshotLogBytes: number
-  /** The cluster's level is raised once every replica has run for its own time of this, milliseconds. */
+  /** Uptime after which this replica agrees to raise the cluster version. All replicas must agree. */
   readonly raiseLevelAfterMs?: number
-  /** A change waits at most this long for its outcome, milliseconds. */
+  /** Maximum time that a change waits for its outcome. */
   readonly parkForMs?: number
-  /** relaxed: a change is answered before it is committed. */
+  /** With `relaxed`, a change is acknowledged before it is committed. */
   readonly consistency?: 'committed' | 'relaxed'
-  /** Null or absent: alone, and nobody can join. */
+  /** Null or absent for a standalone replica, which others cannot join. */
   readonly cluster?: ClusterOptions | null
   /**
-   * Of this program, and where this replica's control API is (host:port, '' on loopback): told to the others.
+   * The program version. It and `controlAddress` (host:port, or '' on loopback) are reported to the other
+   * members.
    */
   readonly version?: string
   readonly controlAddress?: string
@@ -57,37 +59,43 @@ export type ReplicaOptions = {
 
 export type ReplicaTls = {
   readonly pem: Pem
-  /** Of the port that takes certificates alone. */
+  /** The port that accepts only certificate authentication. */
   readonly port: number
-  /** The network key opens no connection between replicas any more. */
+  /** If true, replicas can no longer connect with the network key alone. */
   readonly required: boolean
 }
 
 export type ClusterOptions = {
-  /** `host:port` under which the other replicas reach this one. */
+  /** The advertised `host:port` at which other replicas reach this one. */
   readonly address: string
-  /** Where it listens for them; port 0: any free one. */
+  /** Listen address for other replicas. A `replicaPort` of 0 picks a free port. */
   readonly host: string
   readonly replicaPort: number
-  /** `--initial-members`, this replica's included. */
+  /** `--initial-members`, including this replica. */
   readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
-  /** `--join`: addresses of a running cluster's members; null: form one. */
+  /** `--join`: addresses of members of a running cluster, or null to bootstrap a new one. */
   readonly join: readonly string[] | null
-  /** `--peers-file`: where others may be; a changed file comes as an order. Null: there is none. */
+  /** Addresses from `--peers-file`, or null if there is none. Updates arrive as commands. */
   readonly introducers?: readonly string[] | null
-  /** Joins as a learner for ever. */
+  /** If true, joins as a permanent learner. */
   readonly learner: boolean
-  /** `--replica-tls-...`; those that take their place come as an order. Null, absent: the key alone. */
+  /**
+   * The `--replica-tls-*` settings. Updates arrive as commands. If null or absent, only the network key is
+   * used.
+   */
   readonly certificates?: ReplicaTls | null
-  /** Network keys; the first one is used for dialling. Those that take their place come as an order. */
+  /** Network keys. The first is used for outgoing connections. Updates arrive as commands. */
   readonly networkKeys: readonly string[]
   readonly keepaliveMs: number
-  /** Keepalives without which a leader is taken for dead. */
+  /** Number of missed keepalives (heartbeats) after which the leader is considered dead. */
   readonly missed: number
-  /** Most voters that learners are promoted to by themselves; `promotes` false: only on request. */
+  /**
+   * Learners are promoted automatically up to this many voters. If `promotes` is false, they are promoted
+   * only on request.
+   */
   readonly maxVoters: number
   readonly promotes: boolean
-  /** Leadership goes to the highest ID (`--id`) that has caught up. */
+  /** If true, leadership moves to the caught-up member with the highest number (`--id`). */
   readonly preferHighest: boolean
   /** `--allow-faults`. */
   readonly allowFaults: boolean
@@ -96,47 +104,53 @@ export type ClusterOptions = {
 export type MemberStatus = {
   readonly id: number
   readonly name: string
-  /** By which people call it (`--id`); 0: not known yet. */
+  /** The member number shown to users (`--id`), or 0 if it is not known yet. */
   readonly number: number
   readonly address: string
   readonly voter: boolean
   readonly self: boolean
-  /** Last entry that it is known to have, and how many it lacks; null: only a leader knows. */
+  /**
+   * The member's match index. `lag` is the number of entries that it lacks. Both are null unless this replica
+   * is the leader.
+   */
   readonly match: number | null
   readonly lag: number | null
-  /** probe, replicate or snapshot; '' where only the leader knows. */
+  /** Raft progress state: probe, replicate or snapshot. '' unless this replica is the leader. */
   readonly progress: string
-  /** Since any frame of it came, milliseconds; null: none yet. */
+  /** Time since the last frame from the member, or null if none has arrived. */
   readonly heardMsAgo: number | null
-  /** It says that its disk takes nothing. */
+  /** True if the member reports that its disk writes fail. */
   readonly diskFails: boolean
   readonly level: number
-  /** The start of it that counts here, by its number; 0: none is remembered. */
+  /** The member's incarnation that this replica accepts as current, or 0 if none is recorded. */
   readonly start: number
-  /** By its own word, about a second old; null, '': nothing heard yet. */
+  /**
+   * This and the next four fields come from the member's status report, about a second old. They are null or
+   * '' before the first report.
+   */
   readonly applied: number | null
   readonly version: string
   readonly diskBytes: number | null
   readonly controlAddress: string
   readonly draining: boolean
-  /** ID of the voter of the same name whose place this learner takes; 0: nobody. */
+  /** ID of the voter with the same name that this learner replaces, or 0 for none. */
   readonly replaces: number
-  /** Of the connection to it: connected, connecting, dialing, refused, cut; '' for this replica itself. */
+  /** Connection state: connected, connecting, dialing, refused or cut. '' for this replica itself. */
   readonly way: string
   readonly wayDetail: string
   readonly queuedBytes: number
   readonly rttMs: number | null
   readonly sentBytes: number
   readonly receivedBytes: number
-  /** Writes to its sockets. */
+  /** Number of writes to the member's sockets. */
   readonly writes: number
 }
 
-/** An event of the timeline, with wall time, and name and number of whom it is about. */
+/** A cluster event with its wall-clock time and the name and number of the member that it concerns. */
 export type TimelineEvent = Omit<ClusterEvent, 'atMs'> & {
   readonly at: string
   readonly name: string
-  /** Of whom it is about, as in MemberStatus. */
+  /** Number of the member that the event concerns, as in MemberStatus. */
   readonly called: number
 }
 
@@ -146,32 +160,38 @@ export type ReplicaStatus = {
   readonly clusterId: string
   readonly role: 'follower' | 'candidate' | 'leader' | 'pre-candidate'
   readonly term: number
-  /** Member ID; 0: none known. */
+  /** The leader's member ID, or 0 if it is unknown. */
   readonly leader: number
   readonly members: readonly MemberStatus[]
-  /** The cluster's level (swarm/level.ts), and the one to raise it to now; 0: none, for a reason or ''. */
+  /**
+   * The cluster version (see swarm/level.ts). `raise` is the version to upgrade to now, or 0 with an optional
+   * reason.
+   */
   readonly level: number
-  readonly raise: Raise
-  /** A joint configuration: members are being changed. */
+  readonly raise: VersionUpgrade
+  /** True while the cluster is in a joint configuration. */
   readonly joint: boolean
-  /** A change of members is under way here, joint or asked for. */
+  /** True while a membership change is in progress, either joint or requested on this replica. */
   readonly changing: boolean
   readonly draining: boolean
-  /** Why this replica is no member any more; '' while it is one. */
+  /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   readonly removed: string
   readonly transfers: readonly TransferStatus[]
   readonly refusedDials: readonly RefusedDial[]
-  /** Name of the network key in use; '': alone. */
+  /** Name of the active network key, or '' for a standalone replica. */
   readonly networkKey: string
-  /** Why this replica has not the number that it was told (`--id`); '': it has, or was told none. */
+  /** The reason why this replica's number differs from `--id`. '' if it matches or none was given. */
   readonly otherNumber: string
-  /** Members that are elsewhere than the directory says, by their own word. */
+  /** Members that advertise an address other than the one in the directory. */
   readonly moved: readonly { readonly name: string; readonly address: string }[]
-  /** Dials refused since the start: of an older copy of a member, or of one beside the original. */
+  /**
+   * Number of connections rejected since startup because they came from a stale or duplicate copy of a
+   * member.
+   */
   readonly refusedLives: number
-  /** Why the last of them was; '' while there was none. */
+  /** The reason for the last such rejection, or '' if there was none. */
   readonly refusedLife: string
-  /** What is awaited before the next change of members; '': nothing. */
+  /** What the next membership change is waiting for, or '' if nothing. */
   readonly awaits: string
   readonly commit: number
   readonly applied: number
@@ -182,22 +202,27 @@ export type ReplicaStatus = {
   readonly snapshotRunning: boolean
   readonly snapshotsTaken: number
   readonly diskFull: boolean
-  /** Why writes fail now, or why the last snapshot did; '' when nothing is wrong. */
+  /** The current write error or the error of the last snapshot, or '' if there is none. */
   readonly diskError: string
   readonly failedWrites: number
-  /** A lease holds: announces are answered. */
+  /** True while the replica holds a lease and serves announces. */
   readonly serving: boolean
-  /** How long the lease still holds if nothing renews it, milliseconds; Infinity: alone. */
+  /** Time left on the lease unless it is renewed. Infinity for a single replica. */
   readonly leaseMs: number
-  /** A majority cannot store: changes are refused. */
+  /** True if changes are rejected because no majority can write to disk. */
   readonly refusing: boolean
-  /** `--fsync interval` and the machine went down hard since the last clean stop. */
+  /** True if the machine crashed since the last clean stop while running with `--fsync interval`. */
   readonly unclean: boolean
-  /** Turns of the loop that had something to do, since start; writes of the log, and how long each took. */
+  /**
+   * Number of loop iterations that did work. `syncs` counts log writes, and `syncMs` holds their durations.
+   */
   readonly cycles: number
   readonly syncs: number
   readonly syncMs: Histogram
-  /** Batches with changes that were answered, and how long the first change of each waited, together. */
+  /**
+   * Number of committed batches that contained changes. `answeredMs` sums the latency of each one's oldest
+   * change.
+   */
   readonly answeredBatches: number
   readonly answeredMs: number
   readonly changes: number
@@ -206,25 +231,29 @@ export type ReplicaStatus = {
   readonly unknown: number
   readonly appliedEntries: number
   readonly droppedProposals: number
-  /** Own batches sent to a leader, sent again, given back by one. */
+  /** Counts of this replica's batches that were forwarded to a leader, resent, and rejected by a leader. */
   readonly forwardedBatches: number
   readonly resentBatches: number
   readonly refusedBatches: number
-  /** As a leader: others' sections proposed, refused, come too early, malformed. */
+  /**
+   * As leader: counts of followers' sections that were proposed, rejected, received too early, and malformed.
+   */
   readonly joinedSections: number
   readonly refusedSections: number
   readonly earlySections: number
   readonly malformedSections: number
   readonly campaigns: number
-  /** Votes and requests to stand that came too soon after a restart. */
+  /**
+   * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
+   */
   readonly unheardVotes: number
   readonly badMessages: number
-  /** Notices of a commit that needed no frame of their own. */
+  /** Number of commit notifications that were piggybacked on another frame. */
   readonly joinedNotices: number
   readonly incarnation: number
-  /** The cluster's clock, milliseconds. */
+  /** Cluster time in milliseconds. */
   readonly timeMs: number
-  /** Linear memory of the Raft core, bytes. */
+  /** Size of the Raft core's linear memory. */
   readonly coreBytes: number
   readonly logStore: string
   readonly fsync: string
@@ -245,26 +274,26 @@ export type FailureKind =
   | 'panic'
   | 'bug'
 
-/** A snapshot that is about to be saved, piece by piece. */
-export type SaveBegun = { readonly id: string; readonly index: number; readonly totalBytes: number }
+/** A started backup, whose chunks are fetched by `id`. */
+export type StartedBackup = { readonly id: string; readonly index: number; readonly totalBytes: number }
 
-/** A fault of this replica itself. It heals after `forMs`; 0: now. */
+/** A fault to inject into this replica. It ends after `forMs`, or immediately if that is 0. */
 export type OwnFault =
-  /** Its thread stands still. */
+  /** Blocks the replica thread. */
   | { readonly kind: 'pause'; readonly forMs: number }
-  /** Each write of its log takes so much longer. */
+  /** Delays each log write by `delayMs`. */
   | { readonly kind: 'slow disk'; readonly delayMs: number; readonly forMs: number }
 
-/** What the thread is asked. */
-export type OrderBody =
+/** A command for the replica thread. */
+export type ReplicaCommandBody =
   | { readonly kind: 'status' }
   | { readonly kind: 'snapshot' }
   | { readonly kind: 'propose'; readonly entry: Uint8Array }
-  /** A record of swarm/publications.ts. */
+  /** A publication record (see swarm/publications.ts). */
   | { readonly kind: 'publish'; readonly record: Int32Array }
-  | { readonly kind: 'members'; readonly request: Request }
+  | { readonly kind: 'members'; readonly request: MembershipRequest }
   | { readonly kind: 'events'; readonly since: number }
-  /** Somebody asked for a change: a line of the event log. */
+  /** Adds an audit entry to the event log. */
   | { readonly kind: 'note'; readonly detail: string; readonly everywhere: boolean }
   | { readonly kind: 'fault'; readonly member: number; readonly fault: Fault | null }
   | { readonly kind: 'own fault'; readonly fault: OwnFault }
@@ -277,20 +306,20 @@ export type OrderBody =
   | { readonly kind: 'certificates'; readonly pem: Pem }
   | { readonly kind: 'stop'; readonly purge: boolean }
 
-/** What each order is answered with. */
-export type Answers = {
+/** The response type of each command. */
+export type ReplicaResponses = {
   readonly status: ReplicaStatus
   readonly snapshot: number
   readonly propose: Outcome
-  /** 'early': the cluster's level is not there yet. */
+  /** 'early' means that the cluster version does not support publications yet. */
   readonly publish: Published | 'early'
-  readonly members: Reply
+  readonly members: MembershipReply
   readonly events: readonly TimelineEvent[]
   readonly note: undefined
   readonly fault: boolean
   readonly 'own fault': boolean
   readonly drain: string
-  readonly save: SaveBegun
+  readonly save: StartedBackup
   readonly piece: Uint8Array | null
   readonly unsave: undefined
   readonly keys: undefined
@@ -299,15 +328,15 @@ export type Answers = {
   readonly stop: undefined
 }
 
-/** To the thread; `number` is the order's own, and comes back with its answer. */
-export type Order = OrderBody & { readonly number: number }
-/** From it. */
-export type News =
+/** A command with its sequence number, which the response echoes. */
+export type ReplicaCommand = ReplicaCommandBody & { readonly number: number }
+/** An event or response from the replica thread. */
+export type ReplicaThreadEvent =
   | { readonly kind: 'open'; readonly store: StoreBuffers }
   | { readonly kind: 'serving' }
   | { readonly kind: 'note'; readonly sentence: string }
   | { readonly kind: 'removed'; readonly sentence: string }
-  /** Why another member does not let this life in; '': one does. */
+  /** The reason why another member rejects this incarnation, or '' once one accepts it. */
   | { readonly kind: 'unwelcome'; readonly sentence: string }
   | {
       readonly kind: 'failed'

@@ -1,4 +1,4 @@
-// Replicas that are started again on other ports: threads of their own, over real sockets, TLS and disks.
+// Tests replicas that restart on different ports, with real threads, sockets, TLS and disks.
 
 import assert from 'node:assert/strict'
 import { createServer } from 'node:net'
@@ -10,7 +10,7 @@ import { controlBuffer } from '../threads/state.ts'
 import { FrontEnd, MEMORY, withDir } from './front-end.case.ts'
 import { openReplica, type ReplicaHandle } from './handle.ts'
 
-type One = {
+type TestReplica = {
   readonly name: string
   readonly address: string
   readonly handle: ReplicaHandle
@@ -29,7 +29,7 @@ const freePort = async (): Promise<number> => {
 
 const KEY = 'a network key that is long enough for tests'
 
-const start = async (dir: string, name: string, named: ReadonlyMap<string, number>): Promise<One> => {
+const start = async (dir: string, name: string, named: ReadonlyMap<string, number>): Promise<TestReplica> => {
   const control = controlBuffer()
   const front = new FrontEnd(control)
   const notes: string[] = []
@@ -37,7 +37,7 @@ const start = async (dir: string, name: string, named: ReadonlyMap<string, numbe
   const handle = await openReplica({
     ...{ dataDir: join(dir, name), name, fsync: 'always', logStore: 'classic-level', memoryBytes: MEMORY },
     ...{ peerDetails: false, birthSettings: DEFAULT_SETTINGS, control, producers: [front.buffers] },
-    ...{ lingerMs: 1, snapshotLogBytes: 64 * 1024 * 1024, onNote: (sentence) => notes.push(sentence) },
+    ...{ lingerMs: 1, snapshotLogBytes: 64 * 1024 * 1024, onNote: (note) => notes.push(note) },
     cluster: {
       ...{ address, host: '127.0.0.1', replicaPort: named.get(name)! },
       initialMembers: [...named].map(([n, port]) => ({ name: n, address: `127.0.0.1:${port}` })),
@@ -51,12 +51,14 @@ const start = async (dir: string, name: string, named: ReadonlyMap<string, numbe
   return { name, address, handle, front, notes }
 }
 
-/** Three replicas; `run` may put others into `all`. */
-const withThree = (run: (all: Map<string, One>, dir: string, ports: Map<string, number>) => Promise<void>) =>
+/** Runs `run` with three replicas. It may replace the entries of `all`. */
+const withThree = (
+  run: (all: Map<string, TestReplica>, dir: string, ports: Map<string, number>) => Promise<void>,
+) =>
   withDir(async (dir) => {
     const ports = new Map<string, number>()
     for (const name of ['r0', 'r1', 'r2']) ports.set(name, await freePort())
-    const all = new Map<string, One>()
+    const all = new Map<string, TestReplica>()
     try {
       await Promise.all([...ports.keys()].map(async (name) => all.set(name, await start(dir, name, ports))))
       await Promise.all([...all.values()].map((one) => one.handle.serving))
@@ -66,13 +68,13 @@ const withThree = (run: (all: Map<string, One>, dir: string, ports: Map<string, 
     }
   })
 
-const leaderOf = async (all: ReadonlyMap<string, One>): Promise<One> => {
+const leaderOf = async (all: ReadonlyMap<string, TestReplica>): Promise<TestReplica> => {
   for (;;) for (const one of all.values()) if ((await one.handle.status()).role === 'leader') return one
 }
 
 let hash = 1
-/** Every replica takes changes, and has everybody connected where they are now. */
-const whole = async (all: ReadonlyMap<string, One>): Promise<void> => {
+/** Waits until every replica commits changes and is connected to all members at their current addresses. */
+const waitUntilHealthy = async (all: ReadonlyMap<string, TestReplica>): Promise<void> => {
   await Promise.all([...all.values()].map((one) => one.handle.serving))
   const h = ++hash
   await Promise.all(
@@ -80,16 +82,16 @@ const whole = async (all: ReadonlyMap<string, One>): Promise<void> => {
       for (const [, , outcome] of await one.front.join(h, i * 10, 5)) assert.equal(outcome, APPLIED)
     }),
   )
-  const right = new Map([...all.values()].map((one) => [one.name, one.address]))
+  const expected = new Map([...all.values()].map((one) => [one.name, one.address]))
   for (const one of all.values())
     for (;;) {
       const { members, moved } = await one.handle.status()
       const there = members.every((m) => m.self || m.way === 'connected')
-      if (there && moved.length === 0 && members.every((m) => m.address === right.get(m.name))) break
+      if (there && moved.length === 0 && members.every((m) => m.address === expected.get(m.name))) break
     }
 }
 
-for (const [what, whom] of [
+for (const [what, select] of [
   ['a follower', (leader: string, names: string[]) => names.filter((n) => n !== leader).slice(0, 1)],
   ['the leader', (leader: string) => [leader]],
   ['both followers at once', (leader: string, names: string[]) => names.filter((n) => n !== leader)],
@@ -98,39 +100,39 @@ for (const [what, whom] of [
     (leader: string, names: string[]) => [leader, names.find((n) => n !== leader)!],
   ],
 ] as const)
-  test(`${what} comes back on another port, and the cluster is whole again`, () =>
+  test(`the cluster recovers after restarting ${what} with a new port`, () =>
     withThree(async (all, dir, ports) => {
       const leader = await leaderOf(all)
-      const names = whom(leader.name, [...all.keys()])
+      const names = select(leader.name, [...all.keys()])
       await Promise.all(names.map((name) => all.get(name)!.handle.stop({ purge: false })))
       for (const name of names) {
         const port = await freePort()
-        // The others' command lines know nothing of it.
+        // The other replicas' options still have the old port.
         all.set(name, await start(dir, name, new Map([...ports, [name, port]])))
       }
-      await whole(all)
+      await waitUntilHealthy(all)
       for (const name of names) {
         const { address, notes } = all.get(name)!
-        const said = new RegExp(`${name} (is )?at ${address} now`)
+        const pattern = new RegExp(`${name} (is )?at ${address} now`)
         assert.ok(
-          notes.some((n) => said.test(n)),
+          notes.some((n) => pattern.test(n)),
           notes.join(),
         )
         for (const one of all.values())
           if (!names.includes(one.name))
             assert.ok(
-              one.notes.some((n) => said.test(n)),
+              one.notes.some((n) => pattern.test(n)),
               one.notes.join(),
             )
       }
-      // It is in the log: who starts again knows it without being told.
+      // The new address is in the log, so another restart reports no move.
       const back = names[0]!
       await all.get(back)!.handle.stop({ purge: false })
       all.set(
         back,
         await start(dir, back, new Map([...ports, [back, Number(all.get(back)!.address.split(':')[1])]])),
       )
-      await whole(all)
+      await waitUntilHealthy(all)
       assert.deepEqual(
         all.get(back)!.notes.filter((n) => / is at /.test(n)),
         [],
@@ -143,5 +145,5 @@ test('all come back on other ports, and find each other by the new --initial-mem
     const ports = new Map<string, number>()
     for (const name of all.keys()) ports.set(name, await freePort())
     await Promise.all([...ports.keys()].map(async (name) => all.set(name, await start(dir, name, ports))))
-    await whole(all)
+    await waitUntilHealthy(all)
   }))

@@ -1,23 +1,27 @@
-// What a replica has of the network: the port for other replicas, the keys, the questions of newcomers,
-// snapshots on their way. One of them stands before the member does (a cluster is born by asking), and serves
-// it afterwards. Refuses: to run without the network key, and to decide who is a member.
+// A replica's connection to the other replicas: the replica port, authentication, queries from joining
+// replicas, snapshot streams and address changes. It is created before the member, because bootstrap needs
+// it, and serves the member afterwards. Membership decisions are made elsewhere.
 
 import { randomBytes } from 'node:crypto'
 import { addressOf, type Directory, nameOf } from '../replica/membership/directory.ts'
-import { type AskOptions, ask, askMember } from '../replica/membership/probe.ts'
-import { Visitors } from '../replica/membership/visitors.ts'
-import { type Standing, type Whereabout, Whereabouts } from '../replica/membership/whereabouts.ts'
+import { queryIdentity, queryReplica, type ReplicaQueryOptions } from '../replica/membership/probe.ts'
+import { UnknownMembers } from '../replica/membership/visitors.ts'
+import {
+  type AdvertisedAddress,
+  AdvertisedAddresses,
+  type IncarnationState,
+} from '../replica/membership/whereabouts.ts'
 import type { Frame, Stamp } from '../replica/transport/frame.ts'
-import type { Hello, Life, Refusal } from '../replica/transport/frame-body.ts'
-import type { Proofs } from '../replica/transport/security.ts'
+import type { Hello, IncarnationInfo, Rejection } from '../replica/transport/frame-body.ts'
+import type { Credentials } from '../replica/transport/security.ts'
 import { MAX_PEERS, TcpTransport } from '../replica/transport/tcp.ts'
 import {
   APPENDS,
   type Channel,
+  type CompetingIncarnation,
   type Fault,
   type Peer,
   type Receiver,
-  type Rival,
   type Self,
   type StreamBegin,
   type StreamSink,
@@ -25,61 +29,66 @@ import {
 import { monotonicMs } from '../threads/state.ts'
 import type { ClusterOptions } from './messages.ts'
 
-/** What stands behind the network: first the birth of a member, then the member. */
-export type Behind = {
+/** Receiver of network events: first the bootstrap code, then the member. */
+export type NetworkHandler = {
   frame(frame: Frame): void
   received(): void
   stamp(to: number, stamp: Stamp): void
-  admit(hello: Hello, rival: Rival | null): Refusal | null
+  admit(hello: Hello, rival: CompetingIncarnation | null): Rejection | null
   connected(member: number): void
   started(member: number): void
-  refused(member: number, refusal: Refusal): void
-  stream(begin: StreamBegin): StreamSink | Refusal
+  refused(member: number, refusal: Rejection): void
+  stream(begin: StreamBegin): StreamSink | Rejection
   question(question: Uint8Array): Promise<Uint8Array>
-  /** A member is elsewhere than the directory says, this one perhaps. */
-  moved?(sentence: string): void
-  /** What the word of a member's start is worth. */
-  standing?(said: Whereabout): Standing
-  /** Who leads, as far as this member knows; 0: nobody. */
+  /** Reports that a member, possibly this one, has an address other than the one in the directory. */
+  moved?(message: string): void
+  /** Returns whether the incarnation that advertised an address can be trusted. */
+  standing?(advertised: AdvertisedAddress): IncarnationState
+  /** Returns the leader's ID, or 0 if it is unknown. */
   leader?(): number
-  /** What was in this member's log when it was started is applied. */
+  /** Returns true once the entries that were in the log at startup are applied. */
   settled?(): boolean
 }
 
-/** Between two looks for members that are away, milliseconds. */
-const SEEK_MS = 5000
+/** Interval between searches for disconnected members. */
+const SEARCH_INTERVAL_MS = 5000
 
-const NOBODY_YET: Refusal = { code: 'no cluster yet', sentence: 'this replica is no member of a cluster yet' }
+const NOT_A_MEMBER_YET: Rejection = {
+  code: 'no cluster yet',
+  sentence: 'this replica is no member of a cluster yet',
+}
 
 export class Network {
   private readonly options: ClusterOptions
-  private readonly security: Proofs
+  private readonly security: Credentials
   private readonly introducers: () => readonly string[]
   private readonly self: Self
   private identified = { clusterId: '', id: 0 }
-  private behind: Behind
+  private handler: NetworkHandler
   private incarnation = 0
-  private unsaid = false
-  /** By member: what was said last. */
-  private readonly noted = new Map<number, string>()
-  private readonly visitors = new Visitors()
-  private readonly whereabouts = new Whereabouts((said) => this.behind.standing?.(said) ?? 'open')
-  /** Who is elsewhere, as it was looked at last. */
-  private looked = ''
+  private unreported = false
+  /** The last address change message reported for each member. */
+  private readonly lastReported = new Map<number, string>()
+  private readonly unknownMembers = new UnknownMembers()
+  private readonly advertisedAddresses = new AdvertisedAddresses(
+    (advertised) => this.handler.standing?.(advertised) ?? 'open',
+  )
+  /** The moved members at the last check, serialized to detect changes. */
+  private lastMoved = ''
   private nonce = ''
-  /** Members that were met at an address of the peers file, and when they were looked for. */
-  private readonly met = new Map<number, string>()
-  private soughtMs = Number.NEGATIVE_INFINITY
+  /** Addresses from the peers file at which members were found, by member ID. */
+  private readonly discovered = new Map<number, string>()
+  private lastSearchMs = Number.NEGATIVE_INFINITY
   private followed: { readonly directory: Directory; readonly id: number } | null = null
   readonly transport: TcpTransport
 
   /**
-   * `security`, `introducers` (`--peers-file`): what is in force, asked each time. `question`: answers while
-   * there is no member yet.
+   * `security` and `introducers` (`--peers-file`) are consulted on each use, so that updates take effect.
+   * `question` handles queries until there is a member.
    */
   constructor(
     options: ClusterOptions,
-    security: Proofs,
+    security: Credentials,
     name: string,
     level: number,
     question: (bytes: Uint8Array) => Promise<Uint8Array>,
@@ -89,15 +98,15 @@ export class Network {
     this.introducers = introducers
     this.security = security
     this.self = { clusterId: '', id: 0, name, address: options.address, level, incarnation: 0 }
-    this.behind = {
+    this.handler = {
       frame: () => {},
       received: () => {},
       stamp: () => {},
-      admit: () => NOBODY_YET,
+      admit: () => NOT_A_MEMBER_YET,
       connected: () => {},
       started: () => {},
       refused: () => {},
-      stream: () => NOBODY_YET,
+      stream: () => NOT_A_MEMBER_YET,
       question,
     }
     this.transport = new TcpTransport({
@@ -114,48 +123,49 @@ export class Network {
 
   private receiver(): Receiver {
     return {
-      frame: (frame) => this.behind.frame(frame),
-      received: () => this.behind.received(),
-      stamp: (_group, to, stamp) => this.behind.stamp(to, stamp),
+      frame: (frame) => this.handler.frame(frame),
+      received: () => this.handler.received(),
+      stamp: (_group, to, stamp) => this.handler.stamp(to, stamp),
       admit: (hello, rival) => this.admit(hello, rival),
       up: (member, channel: Channel) => {
-        if (channel === APPENDS) this.behind.connected(member)
+        if (channel === APPENDS) this.handler.connected(member)
       },
       down: () => {},
-      started: (member) => this.behind.started(member),
-      refused: (member, refusal) => this.behind.refused(member, refusal),
+      started: (member) => this.handler.started(member),
+      refused: (member, refusal) => this.handler.refused(member, refusal),
       changed: () => {},
       turnedAway: () => {},
-      stream: (begin) => this.behind.stream(begin),
-      question: (question) => this.behind.question(question),
+      stream: (begin) => this.handler.stream(begin),
+      question: (question) => this.handler.question(question),
     }
   }
 
-  /** There is a member: it hears everything from now on. */
-  serve(clusterId: string, id: number, life: Life, behind: Behind): void {
-    this.behind = behind
+  /** Attaches the member, which receives all network events from now on. */
+  serve(clusterId: string, id: number, life: IncarnationInfo, handler: NetworkHandler): void {
+    this.handler = handler
     this.incarnation = life.incarnation
     this.nonce = life.nonce
     this.identified = { clusterId, id }
     this.transport.identify({ ...this.self, clusterId, id, incarnation: life.incarnation, life })
   }
 
-  /** Whom this member talks to. */
+  /** Updates the peers to connect to from the member directory. */
   follow(directory: Directory, id: number): void {
     const before = this.followed?.directory
     this.followed = { directory, id }
-    if (before !== undefined && this.behind.settled?.() === true) this.agreed(before, directory)
+    if (before !== undefined && this.handler.settled?.() === true)
+      this.reportCommittedMoves(before, directory)
     const { incarnation, nonce } = this
     this.hear({ id, address: this.options.address, incarnation, nonce })
     this.dial()
   }
 
-  /** A move is in the log. */
-  private agreed(before: Directory, now: Directory): void {
+  /** Reports address changes that have been committed to the log. */
+  private reportCommittedMoves(before: Directory, now: Directory): void {
     for (const { id, address } of now.members) {
       const was = before.members.find((m) => m.id === id)?.address ?? address
       if (was !== address)
-        this.behind.moved?.(`the cluster has ${nameOf(now, id)} at ${address} now (was ${was})`)
+        this.handler.moved?.(`the cluster has ${nameOf(now, id)} at ${address} now (was ${was})`)
     }
   }
 
@@ -164,104 +174,112 @@ export class Network {
     const { directory, id } = this.followed
     const moved = new Map(this.dialled().map((m) => [m.id, m.address]))
     const named = new Map(this.options.initialMembers.map((m) => [m.name, m.address]))
-    const peers = this.visitors.peers(directory, id).map((peer): Peer => {
-      const elsewhere = addressOf(moved.get(peer.id) ?? this.met.get(peer.id) ?? named.get(peer.name) ?? '')
+    const peers = this.unknownMembers.peers(directory, id).map((peer): Peer => {
+      const elsewhere = addressOf(
+        moved.get(peer.id) ?? this.discovered.get(peer.id) ?? named.get(peer.name) ?? '',
+      )
       return elsewhere === null ? peer : { ...peer, elsewhere }
     })
     this.transport.setPeers(peers.slice(0, MAX_PEERS))
   }
 
-  /** Members that are elsewhere than the directory says, by their own word or that of whoever met them. */
-  moved(): readonly Whereabout[] {
-    const { followed, behind } = this
-    return followed === null ? [] : this.whereabouts.moved(followed.directory, behind.leader?.() ?? 0)
+  /** Returns the members whose advertised or observed address differs from the directory. */
+  moved(): readonly AdvertisedAddress[] {
+    const { followed, handler: behind } = this
+    return followed === null ? [] : this.advertisedAddresses.moved(followed.directory, behind.leader?.() ?? 0)
   }
 
-  private dialled(): readonly Whereabout[] {
-    const { followed, behind } = this
-    return followed === null ? [] : this.whereabouts.dialled(followed.directory, behind.leader?.() ?? 0)
+  private dialled(): readonly AdvertisedAddress[] {
+    const { followed, handler: behind } = this
+    return followed === null
+      ? []
+      : this.advertisedAddresses.dialled(followed.directory, behind.leader?.() ?? 0)
   }
 
-  /** A member is there, as it says itself, or whoever met it. */
-  hear(said: Whereabout): void {
+  /** Records a member's address, as advertised by itself or observed by another member. */
+  hear(advertised: AdvertisedAddress): void {
     const { followed } = this
     if (followed === null) return
-    this.whereabouts.hear(followed.directory, said)
+    this.advertisedAddresses.hear(followed.directory, advertised)
     this.look()
   }
 
-  /** Has anybody moved? Every now and then, too: a start may have come to count, or a leader have gone. */
+  /**
+   * Checks for moved members and redials them. Also called periodically, because an incarnation may have been
+   * confirmed or the leader lost.
+   */
   look(): void {
     const now = [this.moved(), this.dialled()]
       .map((some) => some.map((m) => `${m.id} ${m.address}`).join())
       .join(';')
-    if (now === this.looked) return
-    this.looked = now
-    this.unsaid = true
+    if (now === this.lastMoved) return
+    this.lastMoved = now
+    this.unreported = true
     this.note()
     this.dial()
   }
 
-  /** Members that are away may be where the peers file says: whoever is there is asked who it is. */
+  /** Looks for disconnected members by asking each address in the peers file for its identity. */
   async seek(nowMs: number): Promise<void> {
-    if (nowMs < this.soughtMs + SEEK_MS || this.introducers().length === 0) return
-    this.soughtMs = nowMs
+    if (nowMs < this.lastSearchMs + SEARCH_INTERVAL_MS || this.introducers().length === 0) return
+    this.lastSearchMs = nowMs
     if (this.transport.status().every((way) => way.state === 'connected' || way.state === 'cut')) return
     const { clusterId, id: self } = this.identified
-    const asking = this.asking()
+    const queryOptions = this.queryOptions()
     const found = this.introducers().map(async (address) => {
       const to = addressOf(address)
       if (to === null || address === this.options.address) return
-      const answer = await askMember(to, asking)
-      if (answer.kind === 'member' && answer.clusterId === clusterId && answer.id !== self)
-        this.met.set(answer.id, address)
+      const response = await queryIdentity(to, queryOptions)
+      if (response.kind === 'member' && response.clusterId === clusterId && response.id !== self)
+        this.discovered.set(response.id, address)
     })
     await Promise.all(found)
     if (found.length > 0) this.dial()
   }
 
-  private asking(): AskOptions {
+  private queryOptions(): ReplicaQueryOptions {
     const { security, self } = this
-    const untrusted: AskOptions['untrusted'] = (failure, way) => this.transport.untrusted(failure, way, '')
+    const untrusted: ReplicaQueryOptions['untrusted'] = (failure, way) =>
+      this.transport.untrusted(failure, way, '')
     return { security, now: monotonicMs, name: self.name, untrusted }
   }
 
-  private admit(hello: Hello, rival: Rival | null): Refusal | null {
-    const refusal = this.behind.admit(hello, rival)
+  private admit(hello: Hello, rival: CompetingIncarnation | null): Rejection | null {
+    const refusal = this.handler.admit(hello, rival)
     const { followed } = this
     if (refusal !== null || followed === null) return refusal
-    if (this.visitors.came(followed.directory, hello)) this.dial()
+    if (this.unknownMembers.came(followed.directory, hello)) this.dial()
     const { from: id, address = '', incarnation, life } = hello
     this.hear({ id, address, incarnation, seen: true, ...(life === undefined ? {} : { nonce: life.nonce }) })
     return null
   }
 
-  /** Says who has moved, once it is known what the log has of it. */
+  /** Reports moved members, once the log has been replayed and the directory is current. */
   note(): void {
     const { followed } = this
-    if (!this.unsaid || followed === null || this.behind.settled?.() !== true) return
-    this.unsaid = false
+    if (!this.unreported || followed === null || this.handler.settled?.() !== true) return
+    this.unreported = false
     for (const { id, address } of this.moved()) {
       const was = followed.directory.members.find((m) => m.id === id)!.address
-      const sentence = `${nameOf(followed.directory, id)} is at ${address} now, and the cluster has it at ${was || 'nowhere'}`
-      if (this.noted.get(id) !== sentence) this.behind.moved?.(sentence)
-      this.noted.set(id, sentence)
+      const message = `${nameOf(followed.directory, id)} is at ${address} now, and the cluster has it at ${was || 'nowhere'}`
+      if (this.lastReported.get(id) !== message) this.handler.moved?.(message)
+      this.lastReported.set(id, message)
     }
   }
 
-  /** Of the network key in use: a hash. */
+  /** Name of the active network key, which is a hash of it. */
   get keyName(): string {
     return this.security.keys()[0]?.identity.replace(/^skep-/, '') ?? ''
   }
 
-  /** One question to whoever is at `address` (`host:port`). */
+  /** Sends one query to the replica at `address` (`host:port`) and returns the response. */
   ask(address: string, question: Uint8Array): Promise<Uint8Array> {
     const to = addressOf(address)
     if (to === null) return Promise.reject(new Error(`"${address}" is no address: host:port is needed`))
-    return ask(to, question, this.asking())
+    return queryReplica(to, question, this.queryOptions())
   }
 
-  /** A fault on request. False: there is no such member, or faults are not allowed here. */
+  /** Injects a network fault. Returns false if the member is unknown or fault injection is disabled. */
   fault(member: number, fault: Fault | null): boolean {
     return this.options.allowFaults && this.transport.setFault(member, fault)
   }

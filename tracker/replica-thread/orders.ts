@@ -1,86 +1,90 @@
-// The orders of the main thread: one case for each, answered under the order's own number.
-// Refuses: to do the work; the parts do.
+// Dispatches commands from the main thread to the replica's components, and tags each response with the
+// command's number.
 
 import { PUBLICATIONS_FROM } from '../swarm/publications.ts'
 import { monotonicMs } from '../threads/state.ts'
 import { drain } from './drain.ts'
-import type { Ending } from './ending.ts'
-import type { Answers, Order, OwnFault, TimelineEvent } from './messages.ts'
-import { note } from './noting.ts'
-import { PARK_FOR_MS, type Parts } from './parts.ts'
-import type { Saving } from './saving.ts'
-import { type Standing, statusOf } from './status.ts'
+import type { ReplicaShutdown } from './ending.ts'
+import type { OwnFault, ReplicaCommand, ReplicaResponses, TimelineEvent } from './messages.ts'
+import { recordAuditEvent } from './noting.ts'
+import { DEFAULT_COMMIT_TIMEOUT_MS, type Parts } from './parts.ts'
+import type { BackupStreams } from './saving.ts'
+import { type LoopState, statusOf } from './status.ts'
 
-export type OrdersOptions = {
+export type CommandHandlerOptions = {
   readonly parts: Parts
-  readonly saving: Saving
-  readonly ending: Ending
-  readonly standing: () => Standing
+  readonly saving: BackupStreams
+  readonly ending: ReplicaShutdown
+  readonly standing: () => LoopState
 }
 
-/** What takes each order; a stop is answered at the very end (ending.ts). */
-export function ordersOf(options: OrdersOptions): (order: Order) => void {
+/** Returns the command handler. The response to a stop is sent at the end of shutdown (see ending.ts). */
+export function createCommandHandler(options: CommandHandlerOptions): (command: ReplicaCommand) => void {
   const { say } = options.parts
-  return (order) => {
-    // thread.ts takes them, with or without a member.
-    if (order.kind === 'keys' || order.kind === 'introducers' || order.kind === 'certificates') return
-    if (order.kind === 'stop') return options.ending.begin(order)
-    const { number } = order
-    // What needs no waiting is answered before anything else happens.
-    const given = carryOut(options, order)
-    const answer = (value: unknown): void => say({ kind: 'answer', number, value })
-    if (!(given instanceof Promise)) answer(given)
-    else given.then(answer, (error: Error) => say({ kind: 'error', number, message: error.message }))
+  return (command) => {
+    // thread.ts handles these, because they can arrive before there is a member.
+    if (command.kind === 'keys' || command.kind === 'introducers' || command.kind === 'certificates') return
+    if (command.kind === 'stop') return options.ending.begin(command)
+    const { number } = command
+    // Send synchronous results immediately, before any other work runs.
+    const result = execute(options, command)
+    const respond = (value: unknown): void => say({ kind: 'answer', number, value })
+    if (!(result instanceof Promise)) respond(result)
+    else result.then(respond, (error: Error) => say({ kind: 'error', number, message: error.message }))
   }
 }
 
-type Given = Answers[keyof Answers]
+type CommandResult = ReplicaResponses[keyof ReplicaResponses]
 
-function carryOut(
-  o: OrdersOptions,
-  order: Exclude<Order, { kind: 'stop' | 'keys' | 'introducers' | 'certificates' }>,
-): Given | Promise<Given> {
+function execute(
+  o: CommandHandlerOptions,
+  command: Exclude<ReplicaCommand, { kind: 'stop' | 'keys' | 'introducers' | 'certificates' }>,
+): CommandResult | Promise<CommandResult> {
   const { parts, saving } = o
-  switch (order.kind) {
+  switch (command.kind) {
     case 'status':
       return statusOf(parts, o.standing())
     case 'snapshot':
       return snapshot(parts)
     case 'propose':
-      return propose(o, order.entry)
+      return propose(o, command.entry)
     case 'publish':
-      return publish(o, order.record)
+      return publish(o, command.record)
     case 'members':
-      return parts.desk.request(order.request)
+      return parts.desk.request(command.request)
     case 'events':
-      return events(parts, order.since)
+      return events(parts, command.since)
     case 'note':
-      return note(parts.member, order.detail, order.everywhere ? (entry) => propose(o, entry) : null)
+      return recordAuditEvent(
+        parts.member,
+        command.detail,
+        command.everywhere ? (entry) => propose(o, entry) : null,
+      )
     case 'fault':
-      return parts.network?.fault(order.member, order.fault) ?? false
+      return parts.network?.fault(command.member, command.fault) ?? false
     case 'own fault':
-      return suffer(parts, order.fault)
+      return injectOwnFault(parts, command.fault)
     case 'drain':
-      return drain(parts, order.on)
+      return drain(parts, command.on)
     case 'save':
       return saving.begin()
     case 'piece':
-      return saving.next(order.id)
+      return saving.next(command.id)
     case 'unsave':
-      saving.end(order.id)
+      saving.end(command.id)
       return undefined
   }
 }
 
-/** Answered before it begins. */
-function suffer({ options, control, slowness }: Parts, fault: OwnFault): boolean {
+/** Injects a fault into this replica. A pause is deferred so that the response is sent first. */
+function injectOwnFault({ options, control, slowness }: Parts, fault: OwnFault): boolean {
   if (options.cluster?.allowFaults !== true) return false
   if (fault.kind === 'slow disk') slowness.begin(fault.delayMs, fault.forMs)
   else if (fault.forMs > 0) setImmediate(() => control.pause(fault.forMs))
   return true
 }
 
-/** Monotonic times as wall times of now: for display. */
+/** Returns the events after `since`, with monotonic times converted to wall-clock times for display. */
 function events({ member, roster }: Parts, since: number): readonly TimelineEvent[] {
   const offsetMs = Date.now() - monotonicMs()
   return member.events.after(since).map(({ atMs, ...e }) => ({
@@ -91,17 +95,23 @@ function events({ member, roster }: Parts, since: number): readonly TimelineEven
   }))
 }
 
-async function propose({ parts, ending }: OrdersOptions, entry: Uint8Array): Promise<Answers['propose']> {
+async function propose(
+  { parts, ending }: CommandHandlerOptions,
+  entry: Uint8Array,
+): Promise<ReplicaResponses['propose']> {
   const { log, member, options } = parts
   if (log.failed !== null || member.refusing || ending.begun) return 'refused'
   const { promise, resolve } = Promise.withResolvers<'unknown'>()
-  const late = setTimeout(() => resolve('unknown'), options.parkForMs ?? PARK_FOR_MS)
-  const fate = await Promise.race([member.propose(entry), promise])
-  clearTimeout(late)
-  return fate
+  const timeout = setTimeout(() => resolve('unknown'), options.parkForMs ?? DEFAULT_COMMIT_TIMEOUT_MS)
+  const outcome = await Promise.race([member.propose(entry), promise])
+  clearTimeout(timeout)
+  return outcome
 }
 
-async function publish({ parts, ending }: OrdersOptions, record: Int32Array): Promise<Answers['publish']> {
+async function publish(
+  { parts, ending }: CommandHandlerOptions,
+  record: Int32Array,
+): Promise<ReplicaResponses['publish']> {
   const { feed, log, member, store } = parts
   if (store.level < PUBLICATIONS_FROM) return 'early'
   if (log.failed !== null || member.refusing || ending.begun) return 'refused'

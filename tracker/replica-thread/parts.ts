@@ -1,67 +1,67 @@
-// What a member in its thread is made of, built once and never changed: log, table, feed, member, desk,
-// bulletin, transfers, network. Whoever works on them takes these parts, or less; nobody takes the loop.
-// Refuses: to run anything; running.ts does.
+// Builds and wires the components of the replica thread: log, swarm table, feed, member, membership
+// controller, status reports, snapshot transfers and network. The set is created once. Other modules depend
+// on these components instead of on the main loop, which is in running.ts.
 
 import { randomBytes } from 'node:crypto'
 import type { ConfState, Core, Entry } from '@skep/raft'
 import type { LogStore } from '../replica/log/log.ts'
-import type { Slowness } from '../replica/log/slow.ts'
+import type { DiskDelay } from '../replica/log/slow.ts'
 import { Member } from '../replica/member.ts'
 import type { Identity } from '../replica/membership/birth.ts'
-import { MembershipDesk } from '../replica/membership/desk.ts'
-import { admission, type Directory, idsOf, REMOVED_SENTENCE } from '../replica/membership/directory.ts'
-import { admitLevel } from '../replica/membership/level.ts'
-import { admitLife, type Known, Lives } from '../replica/membership/lives.ts'
+import { MembershipController } from '../replica/membership/desk.ts'
+import { admission, type Directory, idsOf, REMOVED_MESSAGE } from '../replica/membership/directory.ts'
+import { admitClusterVersion } from '../replica/membership/level.ts'
+import { admitIncarnation, IncarnationRegistry, type KnownIncarnation } from '../replica/membership/lives.ts'
 import { MembersMachine } from '../replica/membership/members-machine.ts'
 import { restoreSnapshot } from '../replica/snapshots.ts'
 import { Transfers } from '../replica/transfer/streams.ts'
 import type { Frame } from '../replica/transport/frame.ts'
 import { clusterIdOf } from '../swarm/apply.ts'
-import { type Birth, birthEntry } from '../swarm/entry.ts'
-import { LEVEL } from '../swarm/level.ts'
+import { type BootstrapRecord, bootstrapEntry } from '../swarm/entry.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/level.ts'
 import { SwarmMachine } from '../swarm/machine.ts'
 import { Store } from '../swarm/store.ts'
 import { Control, monotonicMs } from '../threads/state.ts'
-import { Bulletin, MOST_MET } from './bulletin.ts'
-import { type Parked, RingFeed } from './feed.ts'
-import type { News, ReplicaOptions } from './messages.ts'
+import { MAX_OBSERVED_ADDRESSES, MemberReports } from './bulletin.ts'
+import { type PendingRingBatch, RingFeed } from './feed.ts'
+import type { ReplicaOptions, ReplicaThreadEvent } from './messages.ts'
 import type { Network } from './network.ts'
-import { noted } from './noting.ts'
+import { applyAuditEvent } from './noting.ts'
 import { Relaying } from './relaying.ts'
 import { Roster } from './roster.ts'
 import { viewOf } from './view.ts'
 
-/** Where nothing else is said. */
-const KEEPALIVE_MS = 1000
-const MISSED = 2
-export const PARK_FOR_MS = 3500
+/** Defaults for options that are not set. */
+const DEFAULT_KEEPALIVE_MS = 1000
+const DEFAULT_MISSED_KEEPALIVES = 2
+export const DEFAULT_COMMIT_TIMEOUT_MS = 3500
 const RAISE_LEVEL_AFTER_MS = 600_000
 
-/** What stands before there is a member. */
+/** The components that exist before the member is created. */
 export type Opened = {
   readonly options: ReplicaOptions
-  readonly say: (news: News) => void
+  readonly say: (news: ReplicaThreadEvent) => void
   readonly log: LogStore
-  /** Of its disk, on request. */
-  readonly slowness: Slowness
+  /** Injects delays into disk writes. */
+  readonly slowness: DiskDelay
   readonly core: Core
   readonly identity: Identity
-  /** Whom this member knows before the log or a snapshot tells. */
+  /** The members known before the log or a snapshot is applied. */
   readonly directory: Directory
   readonly buffers: Store['buffers']
-  /** Null: alone for good. */
+  /** Null for a standalone replica. */
   readonly network: Network | null
 }
 
-/** What the loop lends to its parts. */
+/** Callbacks into the main loop. */
 export type Loop = {
-  /** Runs `what` and ends a sleep. */
+  /** Runs `what` and wakes the loop. */
   wake<T>(what: () => T): T
-  /** Something came in from others: front ends may have to see it. */
+  /** Called after frames from other members arrive, to update the state that front ends see. */
   received(): void
-  /** The cluster does not want this replica any more. */
+  /** Called when this replica has been removed from the cluster. */
   removed(sentence: string): void
-  /** Another member does not let this life in, and why; '': one does. */
+  /** Called with the reason when another member rejects this incarnation, and with '' when one accepts it. */
   unwelcome(sentence: string): void
 }
 
@@ -76,27 +76,27 @@ export type Parts = Opened & {
   readonly members: MembersMachine
   readonly roster: Roster
   readonly feed: RingFeed
-  readonly member: Member<Parked>
-  readonly desk: MembershipDesk
-  readonly bulletin: Bulletin
-  readonly lives: Lives
-  /** Null: alone for good. */
+  readonly member: Member<PendingRingBatch>
+  readonly desk: MembershipController
+  readonly bulletin: MemberReports
+  readonly lives: IncarnationRegistry
+  /** Null for a standalone replica. */
   readonly transfers: Transfers | null
   readonly relaying: Relaying
-  /** The birth record is applied. Once it is, it stays. */
+  /** Returns true once the bootstrap entry has been applied. */
   readonly born: () => boolean
 }
 
-/** Reads what the log knows and puts the parts together. */
+/** Restores the snapshot and builds the components. */
 export async function assemble(opened: Opened, loop: Loop): Promise<Parts> {
   const { options, log, core, identity, directory, network } = opened
   const store = new Store(opened.buffers)
-  let wasBorn = false
+  let wasBootstrapped = false
   const born = (): boolean => {
-    wasBorn ||= clusterIdOf(store) !== ''
-    return wasBorn
+    wasBootstrapped ||= clusterIdOf(store) !== ''
+    return wasBootstrapped
   }
-  // These three call one another, but not before all of them stand.
+  // `swarm`, `feed` and `member` refer to each other, but only in callbacks that run after all three exist.
   const swarm = new SwarmMachine(
     store,
     {
@@ -105,7 +105,7 @@ export async function assemble(opened: Opened, loop: Loop): Promise<Parts> {
         if (taken) feed.batch(from, incarnation)
         member.forward.applied(from, incarnation, number)
       },
-      note: (note) => noted(member, note),
+      note: (note) => applyAuditEvent(member, note),
     },
     () => feed.tell(),
     (index) => log.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
@@ -116,22 +116,22 @@ export async function assemble(opened: Opened, loop: Loop): Promise<Parts> {
   })
   await restoreSnapshot(log, members)
   const incarnation = await log.nextIncarnation()
-  const lives = newLives(opened, incarnation)
+  const lives = newIncarnations(opened, incarnation)
   const feed = newFeed(opened, incarnation, swarm, born)
-  const bulletin = newBulletin(opened, lives, () => member)
+  const bulletin = newMemberReports(opened, lives, () => member)
   const roster = newRoster(opened, members, store, bulletin)
-  const keepaliveMs = options.cluster?.keepaliveMs ?? KEEPALIVE_MS
-  const missed = options.cluster?.missed ?? MISSED
-  const member: Member<Parked> = new Member(
+  const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
+  const missed = options.cluster?.missed ?? DEFAULT_MISSED_KEEPALIVES
+  const member: Member<PendingRingBatch> = new Member(
     {
       ...{ core, group: 0, id: identity.memberId, incarnation, log, machine: members, feed },
-      ...{ keepaliveMs, missed, transport: network?.transport ?? SILENT },
+      ...{ keepaliveMs, missed, transport: network?.transport ?? NULL_TRANSPORT },
       snapshots: {
         offer: (to, m) => transfers?.offer(to, m),
         arrived: (from, m) => transfers?.arrived(from, m),
       },
       lingerMs: options.lingerMs,
-      parkForMs: options.parkForMs ?? PARK_FOR_MS,
+      parkForMs: options.parkForMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
       loose: options.fsync === 'interval',
       snapshotLogBytes: options.snapshotLogBytes,
       ...{ fresh: incarnation === 1, level: () => store.level },
@@ -147,7 +147,7 @@ export async function assemble(opened: Opened, loop: Loop): Promise<Parts> {
     },
     monotonicMs(),
   )
-  const desk = newDesk(opened, () => parts)
+  const desk = newMembershipController(opened, () => parts)
   const transfers = network === null ? null : newTransfers(opened, network, member, loop)
   const control = new Control(options.control)
   const relaying = new Relaying(options.relays, network, { id: identity.memberId, incarnation })
@@ -173,22 +173,22 @@ const newFeed = (
     now: monotonicMs,
     timeMs: () => swarm.timeMs,
     lastBatch: (from) => swarm.lastBatch(from),
-    birth: () => (born() ? null : birthEntry(identity.birth as Birth)),
+    birth: () => (born() ? null : bootstrapEntry(identity.birth as BootstrapRecord)),
   })
 
-/** This start, and what the log remembers of the others'. */
-const newLives = ({ identity, log }: Opened, incarnation: number): Lives => {
+/** Creates the incarnation registry from this incarnation and the other members' persisted ones. */
+const newIncarnations = ({ identity, log }: Opened, incarnation: number): IncarnationRegistry => {
   const nonce = randomBytes(8).toString('hex')
   const life = { nonce, incarnation, began: log.began, lastIndex: log.lastIndex }
-  return new Lives(identity.memberId, life, log.lives)
+  return new IncarnationRegistry(identity.memberId, life, log.lives)
 }
 
-const newBulletin = (
+const newMemberReports = (
   { options, identity, log, network }: Opened,
-  lives: Lives,
-  member: () => Member<Parked>,
-): Bulletin =>
-  new Bulletin({
+  lives: IncarnationRegistry,
+  member: () => Member<PendingRingBatch>,
+): MemberReports =>
+  new MemberReports({
     self: identity.memberId,
     others: () => member().others,
     tell: (to, body) => network?.transport.keepalive(0, to, body),
@@ -198,9 +198,9 @@ const newBulletin = (
       applied: member().replica.applied,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
       control: options.controlAddress ?? '',
-      agrees: agreesTo(options),
+      agrees: agreedClusterVersion(options),
       number: options.id ?? 0,
-      met: (network?.moved() ?? []).slice(0, MOST_MET),
+      met: (network?.moved() ?? []).slice(0, MAX_OBSERVED_ADDRESSES),
       lives: lives.tell(log.synced),
     }),
   })
@@ -209,7 +209,7 @@ const newRoster = (
   { options, network }: Opened,
   members: MembersMachine,
   store: Store,
-  bulletin: Bulletin,
+  bulletin: MemberReports,
 ): Roster =>
   new Roster({
     members,
@@ -218,12 +218,12 @@ const newRoster = (
     alone: network === null ? (options.id ?? 0) : 0,
   })
 
-/** The level that this replica agrees to have raised: none before it has run for a while. */
-const agreesTo = ({ raiseLevelAfterMs = RAISE_LEVEL_AFTER_MS }: ReplicaOptions): number =>
-  performance.now() >= raiseLevelAfterMs ? LEVEL : 0
+/** Returns the cluster version that this replica agrees to upgrade to, or 0 until it has run long enough. */
+const agreedClusterVersion = ({ raiseLevelAfterMs = RAISE_LEVEL_AFTER_MS }: ReplicaOptions): number =>
+  performance.now() >= raiseLevelAfterMs ? MAX_CLUSTER_VERSION : 0
 
-const newDesk = ({ identity }: Opened, parts: () => Parts): MembershipDesk =>
-  new MembershipDesk({
+const newMembershipController = ({ identity }: Opened, parts: () => Parts): MembershipController =>
+  new MembershipController({
     identity,
     view: () => viewOf(parts()),
     level: () => parts().store.level,
@@ -239,7 +239,12 @@ const newDesk = ({ identity }: Opened, parts: () => Parts): MembershipDesk =>
     },
   })
 
-const newTransfers = ({ log }: Opened, network: Network, member: Member<Parked>, loop: Loop): Transfers => {
+const newTransfers = (
+  { log }: Opened,
+  network: Network,
+  member: Member<PendingRingBatch>,
+  loop: Loop,
+): Transfers => {
   const { replica } = member
   return new Transfers({
     group: 0,
@@ -256,7 +261,7 @@ const newTransfers = ({ log }: Opened, network: Network, member: Member<Parked>,
   })
 }
 
-/** From here on the network serves this member. */
+/** Routes network events to the member from now on. */
 function connect(parts: Parts, network: Network): void {
   const { identity, lives, member, members, bulletin, transfers, desk, loop, store } = parts
   const { replica } = member
@@ -264,16 +269,16 @@ function connect(parts: Parts, network: Network): void {
   network.serve(identity.clusterId, identity.memberId, lives.life, {
     frame: (frame) => {
       if (parts.relaying.take(frame)) return
-      const word = bulletin.take(frame)
-      if (word !== null) hear(parts, network, frame, word.lives)
+      const report = bulletin.take(frame)
+      if (report !== null) applyReportedIncarnations(parts, network, frame, report.lives)
       member.receive(frame, monotonicMs())
     },
     received: () => loop.wake(() => loop.received()),
     stamp: (to, stamp) => member.stamp(to, stamp),
     admit: (hello, rival) =>
       admission(members.directory, replica.confState, replica.applied, hello) ??
-      admitLife(lives, replica, hello, rival) ??
-      admitLevel(member.peers, store.level, hello),
+      admitIncarnation(lives, replica, hello, rival) ??
+      admitClusterVersion(member.peers, store.level, hello),
     connected: (id) => {
       loop.unwelcome('')
       loop.wake(() => member.connected(id))
@@ -283,25 +288,30 @@ function connect(parts: Parts, network: Network): void {
       member.peerStarted(id)
     },
     refused: (_id, refusal) => {
-      if (refusal.code === 'removed member') loop.removed(REMOVED_SENTENCE)
+      if (refusal.code === 'removed member') loop.removed(REMOVED_MESSAGE)
       if (refusal.code === 'older life' || refusal.code === 'doubled') loop.unwelcome(refusal.sentence)
       if (refusal.final === true) loop.wake(() => member.refuse(refusal.sentence))
     },
     stream: (begin) => transfers!.stream(begin),
     question: (question) => desk.answer(question),
     settled: () => replica.applied >= lastIndex,
-    standing: (said) => lives.standing(said),
+    standing: (reported) => lives.standing(reported),
     leader: () => replica.status.leader,
     moved: (sentence) => parts.say({ kind: 'note', sentence }),
   })
   network.follow(members.directory, identity.memberId)
 }
 
-/** Another one's word about the lives of all: the leader's counts. */
-function hear(parts: Parts, network: Network, frame: Frame, said: readonly Known[]): void {
+/** Processes the incarnations in another member's status report. The leader's report is authoritative. */
+function applyReportedIncarnations(
+  parts: Parts,
+  network: Network,
+  frame: Frame,
+  reported: readonly KnownIncarnation[],
+): void {
   const { leader, term } = parts.member.replica.status
   const byLeader = frame.from === leader && frame.term === term
-  for (const id of parts.lives.told(said, byLeader ? { id: leader, term } : null))
+  for (const id of parts.lives.told(reported, byLeader ? { id: leader, term } : null))
     network.transport.turnOut(id)
 }
 
@@ -311,11 +321,11 @@ function configured(parts: Parts, confState: ConfState, entry: Entry | null): vo
   roster.rank()
   transfers?.only(new Set(idsOf(confState)))
   network?.follow(members.directory, identity.memberId)
-  if (entry !== null && !idsOf(confState).includes(identity.memberId)) loop.removed(REMOVED_SENTENCE)
+  if (entry !== null && !idsOf(confState).includes(identity.memberId)) loop.removed(REMOVED_MESSAGE)
 }
 
-/** The network of a replica alone. */
-const SILENT = {
+/** No-op transport for a standalone replica. */
+const NULL_TRANSPORT = {
   send: () => {},
   sendBatch: () => false,
   sendNotice: () => {},

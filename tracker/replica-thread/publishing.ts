@@ -1,32 +1,35 @@
-// Publications on their way into batches: they come as orders, one by one, wait in a queue, and go with the
-// changes of the front ends, under a producer's number of their own. Refuses: more than fit into the queue.
+// Queues torrent publications, which arrive as individual commands, and adds them to the front ends' batches
+// under a reserved producer number. Rejects publications when the queue is full.
 
 import type { BatchWriter } from '../swarm/entry.ts'
 import { APPLIED, type Outcome, REFUSED, UNKNOWN } from '../threads/outcome.ts'
 
-/** Their producer in a batch: beyond every ring's. */
+/** Producer number of publications in a batch. It is higher than that of any ring. */
 export const PUBLISHER = 0xffff
-/** Publications that wait or are on their way, at most. */
-const PUBLICATIONS_MOST = 1024
+/** Maximum number of publications that are queued or in flight. */
+const MAX_PENDING_PUBLICATIONS = 1024
 
 export type Published = 'applied' | 'refused' | 'unknown'
 type Waiting = {
   readonly record: Int32Array
   readonly sinceMs: number
-  readonly done: (fate: Published) => void
+  readonly done: (result: Published) => void
 }
 
-const FATES = { [APPLIED]: 'applied', [REFUSED]: 'refused', [UNKNOWN]: 'unknown' } as const
+const OUTCOME_NAMES = { [APPLIED]: 'applied', [REFUSED]: 'refused', [UNKNOWN]: 'unknown' } as const
 
 export class Publishing {
   private waiting: Waiting[] = []
-  /** Number of the oldest that waits; they go round. */
+  /** Sequence number of the oldest queued publication. Wraps around as an int32. */
   private first = 0
   private readonly sent = new Map<number, Waiting>()
 
-  /** Resolves when it is known what became of it; refused at once where the queue is full. */
+  /**
+   * Queues a publication and resolves with its outcome. Resolves with 'refused' immediately if the queue is
+   * full.
+   */
   add(record: Int32Array, nowMs: number): Promise<Published> {
-    if (this.waiting.length + this.sent.size >= PUBLICATIONS_MOST) return Promise.resolve('refused')
+    if (this.waiting.length + this.sent.size >= MAX_PENDING_PUBLICATIONS) return Promise.resolve('refused')
     return new Promise((done) => this.waiting.push({ record, sinceMs: nowMs, done }))
   }
 
@@ -34,12 +37,12 @@ export class Publishing {
     return this.waiting.length
   }
 
-  /** When the oldest that waits came, milliseconds. */
+  /** Arrival time of the oldest queued publication, or Infinity if there is none. */
   get sinceMs(): number {
     return this.waiting[0]?.sinceMs ?? Number.POSITIVE_INFINITY
   }
 
-  /** Those that fit go with a batch. */
+  /** Moves as many queued publications as fit into the batch. */
   addTo(writer: BatchWriter): { readonly producer: number; readonly first: number; readonly count: number } {
     const { first, waiting } = this
     const records = waiting.map(({ record }) => record)
@@ -49,18 +52,18 @@ export class Publishing {
     return { producer: PUBLISHER, first, count }
   }
 
-  /** What became of those that went. */
+  /** Resolves in-flight publications with their outcome. */
   say(first: number, count: number, outcome: Outcome): void {
     for (let n = 0; n < count; n++) {
-      this.sent.get((first + n) | 0)?.done(FATES[outcome])
+      this.sent.get((first + n) | 0)?.done(OUTCOME_NAMES[outcome])
       this.sent.delete((first + n) | 0)
     }
   }
 
-  /** Those that came before a time and have not left; returns how many. */
-  end(fate: Published, beforeMs = Number.POSITIVE_INFINITY): number {
+  /** Resolves and removes the queued publications that arrived before `beforeMs`. Returns their number. */
+  end(result: Published, beforeMs = Number.POSITIVE_INFINITY): number {
     const count = this.waiting.filter(({ sinceMs }) => sinceMs < beforeMs).length
-    for (const { done } of this.waiting.slice(0, count)) done(fate)
+    for (const { done } of this.waiting.slice(0, count)) done(result)
     this.drop(count)
     return count
   }

@@ -1,5 +1,5 @@
-// What front ends that hold browsers have for one another: from their port to other members, and from those
-// to the port. Refuses: to keep what cannot be sent now, and to read any of it.
+// Relays opaque messages between the local WebSocket front end and those of other members. Messages that
+// cannot be sent immediately are dropped.
 
 import type { MessagePort } from 'node:worker_threads'
 import { type Frame, RELAY } from '../replica/transport/frame.ts'
@@ -9,10 +9,10 @@ import type { Network } from './network.ts'
 export class Relaying {
   private readonly port: MessagePort | undefined
   private readonly network: Network | null
-  /** Members that relays reached at the last look. */
+  /** The reachable members at the last check, serialized to detect changes. */
   private reached = ''
 
-  /** `port` undefined: no front end asks for it. */
+  /** `port` is undefined if there is no WebSocket front end. */
   constructor(
     port: MessagePort | undefined,
     network: Network | null,
@@ -20,29 +20,29 @@ export class Relaying {
   ) {
     this.port = port
     this.network = network
-    this.say({ kind: 'self', ...self })
+    this.post({ kind: 'self', ...self })
     port?.on('message', ({ to, body }: ToMember) => network?.transport.relay(to, body))
-    // It does not keep this thread.
+    // The port must not keep this thread alive.
     port?.unref()
   }
 
-  private say(told: FromMembers): void {
-    this.port?.postMessage(told)
+  private post(message: FromMembers): void {
+    this.port?.postMessage(message)
   }
 
-  /** False: the frame is something else. */
+  /** Passes a relay frame to the front end. Returns false for other kinds of frame. */
   take(frame: Frame): boolean {
     if (frame.kind !== RELAY) return false
-    this.say({ kind: 'relay', from: frame.from, body: Uint8Array.from(frame.body) })
+    this.post({ kind: 'relay', from: frame.from, body: Uint8Array.from(frame.body) })
     return true
   }
 
-  /** Several times a second: has anybody come or gone? */
+  /** Notifies the front end if the set of reachable members has changed. Called several times per second. */
   look(): void {
     const members = this.network?.transport.relayed() ?? []
     const now = members.join()
     if (now === this.reached) return
     this.reached = now
-    this.say({ kind: 'reach', members })
+    this.post({ kind: 'reach', members })
   }
 }

@@ -1,5 +1,4 @@
-// The members as people know them: what each is called, its number, and who should rather lead.
-// Refuses: to say who is a member; the directory does.
+// Derives the members' names, user-visible numbers and leadership preference from the member directory.
 
 import { nameOf } from '../replica/membership/directory.ts'
 import type { MembersMachine } from '../replica/membership/members-machine.ts'
@@ -8,9 +7,12 @@ import { byNaturalName, NUMBERS_FROM, numbersOf } from '../replica/membership/nu
 export type RosterOptions = {
   readonly members: Pick<MembersMachine, 'directory'>
   readonly draining: (id: number) => boolean
-  /** The cluster's, as far as this member has applied the log. */
+  /** Returns the cluster version as applied on this member. */
   readonly level: () => number
-  /** The number that a replica was told that is alone for good; 0: members agree on theirs. */
+  /**
+   * The configured number of a standalone replica, or 0 in a cluster, where the members agree on their
+   * numbers.
+   */
   readonly alone: number
 }
 
@@ -24,7 +26,7 @@ export class Roster {
     this.rank()
   }
 
-  /** After the directory has changed. */
+  /** Recomputes the order and numbers. Call it after the directory changes. */
   rank(): void {
     const { members } = this.o.members.directory
     this.order = new Map([...members].sort(byNaturalName).map((m, i) => [m.name, i]))
@@ -32,8 +34,8 @@ export class Roster {
   }
 
   /**
-   * Who should rather lead: the higher. By number where all members know each other's, by name as long as one
-   * may run a version that does not. Nobody who is being drained, if it can be helped.
+   * Returns a member's leadership preference, where higher is better. Ranks by member number if the cluster
+   * version supports numbers, otherwise by name. Draining members rank lowest.
    */
   preference(id: number): number {
     if (this.o.draining(id)) return -1
@@ -46,7 +48,7 @@ export class Roster {
     return directory.members.find((m) => m.id === id)?.name ?? nameOf(directory, id)
   }
 
-  /** 0: it is no member any more, or nothing is known of it yet. */
+  /** Returns a member's number, or 0 if the member is removed or not known yet. */
   numberOf(id: number): number {
     return this.o.alone || (this.numbers.get(id) ?? 0)
   }

@@ -1,30 +1,33 @@
-// A member at work in its thread: the loop, its sleep, and what the front ends see of it.
-// Refuses: to decide; the member does, and the desk for changes of members.
+// Main loop of the replica thread. Drives the member and the membership controller, sleeps when idle, and
+// publishes the serving state to the front ends.
 
 import type { MessagePort } from 'node:worker_threads'
-import { type Driven, drive, newDriven } from '../replica/drive.ts'
+import { type DriveStats, drive, newDriveStats } from '../replica/drive.ts'
 import { encodeIdentity } from '../replica/membership/birth.ts'
-import { LifeRefused } from '../replica/membership/lives.ts'
+import { IncarnationRejected } from '../replica/membership/lives.ts'
 import { outgrownIndex } from '../swarm/torrent-index.ts'
 import { monotonicMs, SERVING, STOPPING, WAITING } from '../threads/state.ts'
-import { handOver } from './drain.ts'
-import { Ending } from './ending.ts'
-import { ordersOf } from './orders.ts'
+import { transferLeadershipForDrain } from './drain.ts'
+import { ReplicaShutdown } from './ending.ts'
+import { createCommandHandler } from './orders.ts'
 import { assemble, type Opened, type Parts } from './parts.ts'
-import { Saving } from './saving.ts'
+import { BackupStreams } from './saving.ts'
 import { Sleeper } from './sleeper.ts'
-import type { Standing } from './status.ts'
+import type { LoopState } from './status.ts'
 
-/** Between syncs of the mark (and, with `--fsync interval`, of the log). */
+/** Interval between syncs of the log's mark and, with `--fsync interval`, of the log itself. */
 const FLUSH_MS = 1000
-/** Between looks for changes that wait too long. */
+/** Interval between checks for timed-out changes. */
 const HOUSEKEEPING_MS = 100
-/** Between looks at who might be a member next. */
-const TEND_MS = 200
-/** Less of an index is not worth giving back. */
-const OUTGROWN_LEAST_BYTES = 512 * 1024
+/** Interval between rounds of membership and network maintenance. */
+const MAINTENANCE_MS = 200
+/** Minimum size of outgrown index memory that is worth returning to the OS. */
+const MIN_RELEASE_BYTES = 512 * 1024
 
-/** Runs until it is told to stop, and ends in good order. Rejects: a panic, a failed log, a bug. */
+/**
+ * Runs the member until it is stopped, then shuts down gracefully. Rejects on a Raft panic, a log failure or
+ * a bug.
+ */
 export async function runMember(opened: Opened, port: MessagePort): Promise<void> {
   let running: Running | null = null
   const sleeper = new Sleeper()
@@ -41,34 +44,34 @@ export async function runMember(opened: Opened, port: MessagePort): Promise<void
 class Running {
   private readonly parts: Parts
   private readonly sleeper: Sleeper
-  private readonly driven: Driven = newDriven()
-  private readonly saving: Saving
-  private readonly ending: Ending
+  private readonly driven: DriveStats = newDriveStats()
+  private readonly saving: BackupStreams
+  private readonly ending: ReplicaShutdown
   private diskError = ''
-  /** Why this replica is not wanted any more; '' while it is. */
+  /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   private removedBecause = ''
-  /** Why another member does not let it in. */
-  private avoidedBecause = ''
+  /** The reason why another member rejects this incarnation, or ''. */
+  private rejectedBecause = ''
   private served = false
-  /** The level that the folder's identity says. */
-  private marked: number
-  private givenBackBytes = OUTGROWN_LEAST_BYTES - 1
-  private tendMs = Number.NEGATIVE_INFINITY
+  /** The cluster version stored in the data directory's identity record. */
+  private storedClusterVersion: number
+  private releasedBytes = MIN_RELEASE_BYTES - 1
+  private nextMaintenanceMs = Number.NEGATIVE_INFINITY
 
   constructor(parts: Parts, sleeper: Sleeper) {
     this.parts = parts
-    this.marked = parts.identity.version
+    this.storedClusterVersion = parts.identity.version
     this.sleeper = sleeper
-    this.saving = new Saving(parts)
-    this.ending = new Ending(parts, this.saving)
+    this.saving = new BackupStreams(parts)
+    this.ending = new ReplicaShutdown(parts, this.saving)
   }
 
   async run(port: MessagePort): Promise<void> {
     const { parts, ending, saving } = this
     const { member, log, say, store, lives, feed, control } = parts
-    const carryOut = ordersOf({ parts, saving, ending, standing: () => this.standing() })
-    port.on('message', (order) => {
-      this.sleeper.wake(() => carryOut(order))
+    const handleCommand = createCommandHandler({ parts, saving, ending, standing: () => this.standing() })
+    port.on('message', (command) => {
+      this.sleeper.wake(() => handleCommand(command))
       if (ending.begun) this.publish()
     })
     say({ kind: 'open', store: store.buffers })
@@ -95,19 +98,22 @@ class Running {
         ended: () => ending.may(),
       },
       this.driven,
-    ).catch((error: unknown) => this.refused(error))
+    ).catch((error: unknown) => this.onLoopError(error))
     clearInterval(flushing)
     clearInterval(housekeeping)
-    // Whose start was let in a moment ago is remembered through a stop of everybody.
+    // Persist recently accepted incarnations, so that they survive a full cluster restart.
     await lives.save(log)
     await ending.end()
     port.close()
   }
 
-  /** Written down, so that this folder says no by itself from now on. */
-  private async refused(error: unknown): Promise<never> {
+  /**
+   * Rethrows a loop error. If this incarnation was rejected, persists that first, so that later starts from
+   * this data directory fail too.
+   */
+  private async onLoopError(error: unknown): Promise<never> {
     const { control, lives, log } = this.parts
-    if (error instanceof LifeRefused) {
+    if (error instanceof IncarnationRejected) {
       control.setState(STOPPING)
       lives.condemn(error.message)
       await lives.save(log)
@@ -115,14 +121,14 @@ class Running {
     throw error
   }
 
-  private standing(): Standing {
+  private standing(): LoopState {
     const { diskError, removedBecause, driven } = this
     return { diskError, removedBecause, driven }
   }
 
   avoid(sentence: string): void {
-    if (sentence === this.avoidedBecause) return
-    this.avoidedBecause = sentence
+    if (sentence === this.rejectedBecause) return
+    this.rejectedBecause = sentence
     this.parts.say({ kind: 'unwelcome', sentence })
   }
 
@@ -134,23 +140,23 @@ class Running {
     this.publish()
   }
 
-  /** Snapshots on their way, and changes of members that nobody has to ask for. */
+  /** Advances snapshot transfers, status reports and automatic membership changes between loop iterations. */
   private between(nowMs: number): void {
     const { transfers, desk, bulletin, member, lives, log } = this.parts
     if (transfers === null) return
     this.parts.network?.note()
     if (transfers.due() <= nowMs) transfers.turn(nowMs)
-    if (nowMs < this.tendMs) return
-    this.tendMs = nowMs + TEND_MS
+    if (nowMs < this.nextMaintenanceMs) return
+    this.nextMaintenanceMs = nowMs + MAINTENANCE_MS
     this.parts.network?.look()
     void this.parts.network?.seek(nowMs)
     this.parts.relaying.look()
-    // A start that counts from now on is told at once: whoever else is asked about a copy must know of it.
+    // Report a newly accepted incarnation immediately, so that every member can detect a stale copy.
     bulletin.tell(nowMs, lives.unsaved === 'now')
     void lives.save(log)
     if (!member.replica.leads) return
-    // Elected again while it is being drained: not for long.
-    if (bulletin.draining && !member.transferring) void handOver(this.parts)
+    // If reelected while draining, transfer leadership again.
+    if (bulletin.draining && !member.transferring) void transferLeadershipForDrain(this.parts)
     if (desk.due <= nowMs) void desk.turn(nowMs).catch(() => {})
   }
 
@@ -159,7 +165,7 @@ class Running {
     return Math.min(member.due(nowMs), transfers?.due() ?? Number.POSITIVE_INFINITY, this.ending.byMs)
   }
 
-  /** What front ends test before they answer. */
+  /** Writes the lease and serving state that front ends check before responding. */
   publish(): void {
     const { control, member, born, say } = this.parts
     control.setReign(member.leases.reign.sinceMs, member.leaseUntilMs)
@@ -176,26 +182,28 @@ class Running {
     this.served = true
   }
 
-  /** By this thread, since it is the one that writes the table. */
-  private async giveBack(): Promise<void> {
+  /**
+   * Returns outgrown index memory to the OS. This must run on this thread, which is the table's only writer.
+   */
+  private async releaseMemory(): Promise<void> {
     const { store } = this.parts
-    if (outgrownIndex(store).byteLength <= this.givenBackBytes) return
+    if (outgrownIndex(store).byteLength <= this.releasedBytes) return
     const native = await import('../native/give-back.ts').catch(() => null)
     const zeros = outgrownIndex(store)
-    this.givenBackBytes = zeros.byteLength
+    this.releasedBytes = zeros.byteLength
     native?.giveBackZeros(zeros)
   }
 
   private flush(): void {
     const { log, store, identity } = this.parts
-    void this.giveBack()
+    void this.releaseMemory()
     if (log.failed !== null) return
     void log.flush().catch(() => {})
-    if (store.level <= this.marked) return
-    // Versions that do not know the cluster's rules refuse this folder from now on.
-    this.marked = store.level
+    if (store.level <= this.storedClusterVersion) return
+    // Record the new cluster version, so that older program versions reject this data directory.
+    this.storedClusterVersion = store.level
     void log.setIdentity(encodeIdentity({ ...identity, version: store.level })).catch(() => {
-      this.marked = 0
+      this.storedClusterVersion = 0
     })
   }
 }

@@ -1,92 +1,93 @@
-// Snapshots on their way to a file: the main thread takes them piece by piece, as fast as whoever asked
-// reads. Refuses: keys in what leaves, more than a few at once, and to wait for ever for somebody who has
-// gone.
+// Streams snapshots as backup files to the main thread, which pulls chunks at the client's pace. Secret keys
+// are removed. The number of concurrent backups is limited, and idle ones are abandoned.
 
 import { randomUUID } from 'node:crypto'
 import { exportOf } from '../replica/transfer/export.ts'
-import type { Birth } from '../swarm/entry.ts'
+import type { BootstrapRecord } from '../swarm/entry.ts'
 import { withoutKeys } from '../swarm/snapshot-keys.ts'
 import { monotonicMs } from '../threads/state.ts'
-import type { SaveBegun } from './messages.ts'
+import type { StartedBackup } from './messages.ts'
 import type { Parts } from './parts.ts'
 
-/** At once: each holds the log's tail back. */
-const MOST = 2
-/** Since the last piece was taken, milliseconds. */
-const PATIENCE_MS = 60_000
-/** Pieces are joined up to this size, bytes. */
-const PIECE_BYTES = 256 * 1024
+/** Maximum number of concurrent backups. Each one delays log compaction. */
+const MAX_CONCURRENT_BACKUPS = 2
+/** A backup is abandoned if no chunk is read for this long. */
+const IDLE_TIMEOUT_MS = 60_000
+/** Small pieces are concatenated into chunks of at least this size. */
+const CHUNK_BYTES = 256 * 1024
 
-type Save = { readonly pieces: AsyncGenerator<Uint8Array>; readonly unpin: () => void; atMs: number }
+type OpenBackup = { readonly pieces: AsyncGenerator<Uint8Array>; readonly unpin: () => void; atMs: number }
 
-export class Saving {
+export class BackupStreams {
   private readonly parts: Pick<Parts, 'log' | 'identity' | 'member'>
-  private readonly saves = new Map<string, Save>()
+  private readonly backups = new Map<string, OpenBackup>()
 
   constructor(parts: Pick<Parts, 'log' | 'identity' | 'member'>) {
     this.parts = parts
   }
 
   /**
-   * A snapshot of now, or the newest one if nothing has happened since. Rejects when there is none to be had.
+   * Starts a backup from a new snapshot, or from the latest one if it is current. Rejects if there is no data
+   * or too many backups are running.
    */
-  async begin(): Promise<SaveBegun> {
+  async begin(): Promise<StartedBackup> {
     this.sweep()
-    if (this.saves.size >= MOST) throw new Error(`${MOST} snapshots are being saved already: try again later`)
+    if (this.backups.size >= MAX_CONCURRENT_BACKUPS)
+      throw new Error(`${MAX_CONCURRENT_BACKUPS} snapshots are being saved already: try again later`)
     const { log, identity, member } = this.parts
     const { replica } = member
     await replica.snapshots.take(replica.applied, replica.confState)
     const record = log.snapshot
     if (record === null || record.chunks === 0) throw new Error('there is nothing to save yet')
-    const { idKey: _idKey, hashKey: _hashKey, ...open } = identity.birth as Birth
+    const { idKey: _idKey, hashKey: _hashKey, ...open } = identity.birth as BootstrapRecord
     const unpin = replica.snapshots.pin(record.index)
     const pieces = joined(exportOf(log, record, identity.clusterId, open, withoutKeys))
     const id = randomUUID()
-    this.saves.set(id, { pieces, unpin, atMs: monotonicMs() })
+    this.backups.set(id, { pieces, unpin, atMs: monotonicMs() })
     return { id, index: record.index, totalBytes: record.bytes }
   }
 
-  /** The next piece; null: that was all. */
+  /** Returns the next chunk, or null at the end. */
   async next(id: string): Promise<Uint8Array | null> {
-    const save = this.saves.get(id)
-    if (save === undefined) throw new Error('this snapshot was given up: nobody has read it for too long')
-    save.atMs = monotonicMs()
-    const { done, value } = await save.pieces.next()
-    save.atMs = monotonicMs()
+    const backup = this.backups.get(id)
+    if (backup === undefined) throw new Error('this snapshot was given up: nobody has read it for too long')
+    backup.atMs = monotonicMs()
+    const { done, value } = await backup.pieces.next()
+    backup.atMs = monotonicMs()
     if (done !== true) return value
     this.end(id)
     return null
   }
 
-  /** Nobody reads it any more. */
+  /** Ends a backup and unpins its snapshot. */
   end(id: string): void {
-    const save = this.saves.get(id)
-    this.saves.delete(id)
-    save?.unpin()
-    void save?.pieces.return(undefined).catch(() => {})
+    const backup = this.backups.get(id)
+    this.backups.delete(id)
+    backup?.unpin()
+    void backup?.pieces.return(undefined).catch(() => {})
   }
 
-  /** Gives up what nobody reads. */
+  /** Ends backups that have been idle for too long. */
   sweep(): void {
-    for (const [id, { atMs }] of this.saves) if (monotonicMs() - atMs > PATIENCE_MS) this.end(id)
+    for (const [id, { atMs }] of this.backups) if (monotonicMs() - atMs > IDLE_TIMEOUT_MS) this.end(id)
   }
 
   stop(): void {
-    for (const id of [...this.saves.keys()]) this.end(id)
+    for (const id of [...this.backups.keys()]) this.end(id)
   }
 }
 
 async function* joined(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  let held: Uint8Array[] = []
+  let buffered: Uint8Array[] = []
   let bytes = 0
   for await (const piece of pieces) {
-    // The bytes are only valid until the next ones are read.
-    held.push(Uint8Array.from(piece))
+    // Copy the piece, because its bytes are valid only until the next read.
+    buffered.push(Uint8Array.from(piece))
     bytes += piece.length
-    if (bytes < PIECE_BYTES) continue
-    yield Buffer.concat(held)
-    held = []
+    if (bytes < CHUNK_BYTES) continue
+    yield Buffer.concat(buffered)
+    buffered = []
     bytes = 0
   }
-  if (bytes > 0) yield Buffer.concat(held)
+  if (bytes > 0) yield Buffer.concat(buffered)
 }

@@ -1,11 +1,11 @@
-// What a leader lets into the log of other members' bytes: exactly what a BatchWriter writes.
+// Tests the leader's validation of forwarded sections: it must accept exactly what a BatchWriter writes.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { DETAILS, IPV6, LEAVE, PUT } from '../swarm/change.ts'
 import { BatchWriter } from '../swarm/entry.ts'
-import { sectionFault } from './section.ts'
+import { validateSection } from './section.ts'
 
 const MEMBER = 2 ** 45 + 77
 const section = (changes: number, touches: number): Uint8Array => {
@@ -18,24 +18,24 @@ const section = (changes: number, touches: number): Uint8Array => {
   return Uint8Array.from(writer.bytes())
 }
 
-test('what a member writes fits under its own name only', () => {
+test('a section is valid only for its own member, incarnation and batch number', () => {
   for (const [changes, touches] of [
     [1, 0],
     [0, 5],
     [33, 100],
   ] as const) {
     const s = section(changes, touches)
-    assert.equal(sectionFault(s, MEMBER, 3, 9), null)
-    assert.equal(sectionFault(s, MEMBER + 1, 3, 9), 'of another member')
-    assert.equal(sectionFault(s, MEMBER, 4, 9), 'another batch')
-    assert.equal(sectionFault(s, MEMBER, 3, 8), 'another batch')
-    assert.equal(sectionFault(s.subarray(0, s.length - 4), MEMBER, 3, 9), 'another length')
+    assert.equal(validateSection(s, MEMBER, 3, 9), null)
+    assert.equal(validateSection(s, MEMBER + 1, 3, 9), 'of another member')
+    assert.equal(validateSection(s, MEMBER, 4, 9), 'another batch')
+    assert.equal(validateSection(s, MEMBER, 3, 8), 'another batch')
+    assert.equal(validateSection(s.subarray(0, s.length - 4), MEMBER, 3, 9), 'another length')
   }
 })
 
-test('lengths that do not add up are found, whatever they are', () => {
+test('any corrupted length or count field is detected', () => {
   const whole = section(20, 30)
-  // Thirty touches of the same peer: a byte each.
+  // Offset of the changes part. The 30 refreshes of one peer take a byte each, or 8 words.
   const changes = 6 + 4 + 8
   const lengths = [4, 5, 6 + 3, 6 + 2, changes + 3, changes + 2]
   fc.assert(
@@ -44,16 +44,16 @@ test('lengths that do not add up are found, whatever they are', () => {
       const view = new DataView(s.buffer)
       fc.pre(view.getInt32(word * 4, true) !== value)
       view.setInt32(word * 4, value, true)
-      assert.notEqual(sectionFault(s, MEMBER, 3, 9), null)
+      assert.notEqual(validateSection(s, MEMBER, 3, 9), null)
     }),
     { numRuns: 500 },
   )
 })
 
-test('any bytes are judged without harm', () => {
+test('random bytes are rejected without throwing', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 400 }), (bytes) => {
-      assert.notEqual(sectionFault(bytes, MEMBER, 3, 9), null)
+      assert.notEqual(validateSection(bytes, MEMBER, 3, 9), null)
     }),
   )
 })

@@ -1,14 +1,17 @@
-// Is this really a batch's section? Checked by a leader before another member's bytes get into the log, where
-// everybody will have to apply them. Refuses: to repair anything, and to look at what a change says: apply
-// judges that, alike everywhere.
+// Validates the structure of a batch section. The leader runs this before appending another member's bytes to
+// the log, because every member will have to apply them. The contents of changes are validated later,
+// deterministically, when they are applied.
 
 import { loggedWords } from '../swarm/change.ts'
-import { CHANGES, PART_WORDS, PUBLICATIONS, SECTION_WORDS, TOUCHES } from '../swarm/entry.ts'
+import { CHANGES, PART_WORDS, PUBLICATIONS, REFRESHES, SECTION_WORDS } from '../swarm/entry.ts'
 import { publicationWords } from '../swarm/publications.ts'
-import { areTouches } from '../swarm/touches.ts'
+import { areValidRefreshes } from '../swarm/touches.ts'
 
-/** Why `section` is not batch `number` of that member and incarnation, word for word; null: it is. */
-export const sectionFault = (
+/**
+ * Returns the reason why `section` is not a well-formed batch `number` of that member and incarnation, or
+ * null if it is.
+ */
+export const validateSection = (
   section: Uint8Array,
   member: number,
   incarnation: number,
@@ -26,14 +29,14 @@ export const sectionFault = (
     if (at + PART_WORDS > words) return 'a part is missing'
     const end = at + PART_WORDS + word(at + 3)
     if (word(at + 3) < 0 || end > words) return 'a part is too long'
-    const fault = partFault(section, word, at, end)
-    if (fault !== null) return fault
+    const error = validatePart(section, word, at, end)
+    if (error !== null) return error
     at = end
   }
   return at === words && word(5) >= 0 ? null : 'more than its parts'
 }
 
-const partFault = (
+const validatePart = (
   section: Uint8Array,
   word: (at: number) => number,
   part: number,
@@ -42,8 +45,10 @@ const partFault = (
   const what = word(part) >>> 16
   const count = word(part + 2)
   let at = part + PART_WORDS
-  if (what === TOUCHES)
-    return areTouches(section.subarray(at * 4, end * 4), count) ? null : 'not as many touches as it says'
+  if (what === REFRESHES)
+    return areValidRefreshes(section.subarray(at * 4, end * 4), count)
+      ? null
+      : 'not as many touches as it says'
   if (what !== CHANGES && what !== PUBLICATIONS) return 'a part of an unknown kind'
   const wordsOf = what === CHANGES ? loggedWords : publicationWords
   for (let i = 0; i < count; i++) {

@@ -1,4 +1,4 @@
-// A replica thread that sleeps while somebody waits for it: no test of speed notices that for certain.
+// Tests for lost wakeups of the replica thread, which benchmarks do not detect reliably.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -6,8 +6,8 @@ import { setImmediate } from 'node:timers/promises'
 import { Control, controlBuffer } from '../threads/state.ts'
 import { Sleeper } from './sleeper.ts'
 
-/** What a front end does with a change, at a moment of the test's choosing. */
-function place() {
+/** Creates a fake feed. `arrive` submits a change as a front end would. */
+function setUp() {
   const control = new Control(controlBuffer())
   const feed = { changes: 0, waiting: () => feed.changes > 0 }
   const arrive = (): void => {
@@ -17,8 +17,8 @@ function place() {
   return { control, feed, arrive }
 }
 
-test('a change that comes while the thread asks what is due ends the sleep', async () => {
-  const { control, feed, arrive } = place()
+test('a change that arrives while the deadline is being computed ends the sleep', async () => {
+  const { control, feed, arrive } = setUp()
   let awake = false
   const sleep = new Sleeper().sleep(feed, control, (nowMs) => {
     arrive()
@@ -29,17 +29,17 @@ test('a change that comes while the thread asks what is due ends the sleep', asy
   assert.equal(awake, true)
 })
 
-test('a change that comes later does, too; while others wait for company the rings are not watched', async () => {
-  const { control, feed, arrive } = place()
+test('a later change ends the sleep, unless other changes are already lingering', async () => {
+  const { control, feed, arrive } = setUp()
   const sleeper = new Sleeper()
   const alone = sleeper.sleep(feed, control, (nowMs) => nowMs + 500)
   arrive()
   await alone
   let awake = false
-  const company = sleeper.sleep(feed, control, (nowMs) => nowMs + 500).then(() => (awake = true))
+  const lingering = sleeper.sleep(feed, control, (nowMs) => nowMs + 500).then(() => (awake = true))
   arrive()
   await setImmediate()
   assert.equal(awake, false)
   sleeper.wake(() => {})
-  await company
+  await lingering
 })

@@ -1,10 +1,10 @@
-// The sleep of the replica thread, which whoever brings something ends. Refuses: to know what is due.
+// Puts the replica thread to sleep until a deadline, or until new work wakes it.
 
 import { type Control, monotonicMs } from '../threads/state.ts'
 import type { RingFeed } from './feed.ts'
 import type { Loop } from './parts.ts'
 
-const LONGEST_MS = 1000
+const MAX_SLEEP_MS = 1000
 
 export class Sleeper {
   private wakeUp: (() => void) | null = null
@@ -16,8 +16,9 @@ export class Sleeper {
   }
 
   /**
-   * Until something comes in or is due. While changes wait (for company, for a leader), or would have to
-   * (`inRound`), the rings are not watched: each front end's next batch would wake this thread for nothing.
+   * Sleeps until work arrives or is due. The rings are not watched while changes are already waiting
+   * (lingering, or for a leader) or new ones would have to wait (`inRound`), because every front end would
+   * wake the thread needlessly.
    */
   async sleep(
     feed: Pick<RingFeed, 'waiting'>,
@@ -25,11 +26,11 @@ export class Sleeper {
     due: (nowMs: number) => number,
     inRound: (nowMs: number) => boolean = () => false,
   ): Promise<void> {
-    // Asked before what is due: that answer knows of what waits now, and what comes later ends the sleep. The
-    // other way round a change that came in between would wait for the next heartbeat.
+    // Check this before calling `due`: the deadline then covers what is waiting now, and later changes end
+    // the sleep. In the opposite order, a change that arrives in between would wait for the next heartbeat.
     const waits = feed.waiting()
     const nowMs = monotonicMs()
-    const ms = Math.min(due(nowMs) - nowMs, LONGEST_MS)
+    const ms = Math.min(due(nowMs) - nowMs, MAX_SLEEP_MS)
     if (ms <= 0) return
     const woken = new Promise<void>((resolve) => {
       this.wakeUp = resolve
@@ -41,7 +42,7 @@ export class Sleeper {
       return
     }
     const slept = control.sleepReplica(ms)
-    // Published between the last look and the sleep: nobody has seen that this thread sleeps.
+    // Check again: a producer that published before the sleep flag was set did not send a wakeup.
     if (slept.async && !feed.waiting()) await Promise.race([slept.value, woken])
     control.replicaAwake()
   }

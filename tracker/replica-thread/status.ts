@@ -1,24 +1,24 @@
-// What a replica says of itself and of the other members, as plain data.
-// Refuses: sentences for people; whoever shows it makes those.
+// Collects a replica's status, and its view of the other members, as plain data. Callers format it for
+// display.
 
-import type { Driven } from '../replica/drive.ts'
-import { type Raise, raiseOf } from '../replica/membership/level.ts'
+import type { DriveStats } from '../replica/drive.ts'
+import { nextVersionUpgrade, type VersionUpgrade } from '../replica/membership/level.ts'
 import { NUMBERS_FROM } from '../replica/membership/numbers.ts'
 import { takenText } from '../replica/membership/renumber.ts'
-import { LEVEL } from '../swarm/level.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/level.ts'
 import { monotonicMs, SERVING } from '../threads/state.ts'
 import type { MemberStatus, ReplicaStatus } from './messages.ts'
 import type { Parts } from './parts.ts'
 
-/** What the loop knows of itself. */
-export type Standing = {
+/** State owned by the main loop. */
+export type LoopState = {
   readonly diskError: string
-  /** Why this replica is not wanted any more; '' while it is. */
+  /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   readonly removedBecause: string
-  readonly driven: Driven
+  readonly driven: DriveStats
 }
 
-export const statusOf = (parts: Parts, standing: Standing): ReplicaStatus => {
+export const statusOf = (parts: Parts, standing: LoopState): ReplicaStatus => {
   const { options, log, identity, core, member, feed, control, desk, bulletin } = parts
   const { diskError, removedBecause, driven } = standing
   const { replica, leading, forward } = member
@@ -41,7 +41,7 @@ export const statusOf = (parts: Parts, standing: Standing): ReplicaStatus => {
       name: parts.roster.nameOf(id),
       address,
     })),
-    ...{ otherNumber: otherNumberOf(parts), networkKey: parts.network?.keyName ?? '' },
+    ...{ otherNumber: numberConflictOf(parts), networkKey: parts.network?.keyName ?? '' },
     refusedDials: parts.network?.transport.refusedDials ?? [],
     ...{ refusedLives: parts.lives.refused, refusedLife: parts.lives.refusedBecause },
     awaits: desk.waits,
@@ -89,30 +89,32 @@ export const statusOf = (parts: Parts, standing: Standing): ReplicaStatus => {
   }
 }
 
-/** Why a number that this replica was told (`--id`) is not its own. */
-const otherNumberOf = ({ options, identity, members, roster, store }: Parts): string => {
+/** Returns the reason why this replica does not have the number requested with `--id`, or ''. */
+const numberConflictOf = ({ options, identity, members, roster, store }: Parts): string => {
   const number = roster.numberOf(identity.memberId)
-  const wish = options.id ?? 0
-  if (wish === 0 || wish === number) return ''
-  const goesOn = `this replica goes on with the ID ${number}`
+  const desired = options.id ?? 0
+  if (desired === 0 || desired === number) return ''
+  const fallback = `this replica goes on with the ID ${number}`
   if (store.level < NUMBERS_FROM)
-    return `--id ${wish} counts once no replica runs an older version any more; until then ${goesOn}`
-  const holder = members.directory.members.find((m) => roster.numberOf(m.id) === wish)
-  return holder === undefined ? '' : `${takenText(wish, holder.name, identity.name)}; until then ${goesOn}`
+    return `--id ${desired} counts once no replica runs an older version any more; until then ${fallback}`
+  const holder = members.directory.members.find((m) => roster.numberOf(m.id) === desired)
+  return holder === undefined
+    ? ''
+    : `${takenText(desired, holder.name, identity.name)}; until then ${fallback}`
 }
 
 const raiseNow = (
   { store, member, members, bulletin, identity, keepaliveMs, missed }: Parts,
   nowMs: number,
-): Raise => {
+): VersionUpgrade => {
   const { peers } = member
   const others = member.others.map((id) => {
-    const news = peers.of(id)
-    const heardMsAgo = news === null ? null : nowMs - news.heardMs
+    const peerState = peers.of(id)
+    const heardMsAgo = peerState === null ? null : nowMs - peerState.heardMs
     return { id, supports: peers.levelOf(id), agrees: bulletin.of(id)?.agrees ?? 0, heardMsAgo }
   })
-  const own = { supports: LEVEL, agrees: bulletin.of(identity.memberId)?.agrees ?? 0 }
-  return raiseOf(store.level, own, others, members.directory, keepaliveMs * missed)
+  const own = { supports: MAX_CLUSTER_VERSION, agrees: bulletin.of(identity.memberId)?.agrees ?? 0 }
+  return nextVersionUpgrade(store.level, own, others, members.directory, keepaliveMs * missed)
 }
 
 const membersOf = (parts: Parts, diskError: string, nowMs: number): MemberStatus[] => {
@@ -121,12 +123,12 @@ const membersOf = (parts: Parts, diskError: string, nowMs: number): MemberStatus
   const { voters, votersOutgoing, learners, learnersNext } = replica.confState
   const { status } = replica
   const progress = new Map(replica.progress().map((p) => [p.id, p]))
-  const ways = new Map(network?.transport.status().map((w) => [w.id, w]) ?? [])
+  const connections = new Map(network?.transport.status().map((w) => [w.id, w]) ?? [])
   return [...new Set([...voters, ...votersOutgoing, ...learners, ...learnersNext])].map((id) => {
     const self = id === identity.memberId
-    const news = peers.of(id)
-    const word = bulletin.of(id)
-    const way = ways.get(id)
+    const peerState = peers.of(id)
+    const report = bulletin.of(id)
+    const connection = connections.get(id)
     const known = progress.get(id)
     const match = self ? status.lastIndex : (known?.match ?? null)
     return {
@@ -139,28 +141,31 @@ const membersOf = (parts: Parts, diskError: string, nowMs: number): MemberStatus
       match,
       lag: match === null ? null : Math.max(0, status.lastIndex - match),
       progress: self ? '' : (known?.state ?? ''),
-      heardMsAgo: self ? 0 : news === null ? null : nowMs - news.heardMs,
-      diskFails: self ? diskError !== '' : (news?.notReady ?? false),
-      level: self ? LEVEL : (way?.level ?? 0),
+      heardMsAgo: self ? 0 : peerState === null ? null : nowMs - peerState.heardMs,
+      diskFails: self ? diskError !== '' : (peerState?.notReady ?? false),
+      level: self ? MAX_CLUSTER_VERSION : (connection?.level ?? 0),
       start: self ? parts.incarnation : (parts.lives.of(id)?.incarnation ?? 0),
-      applied: word?.applied ?? null,
-      version: word?.version ?? '',
-      diskBytes: word?.diskBytes ?? null,
-      controlAddress: word?.control ?? '',
-      draining: word?.draining ?? false,
+      applied: report?.applied ?? null,
+      version: report?.version ?? '',
+      diskBytes: report?.diskBytes ?? null,
+      controlAddress: report?.control ?? '',
+      draining: report?.draining ?? false,
       replaces: replacedBy(parts, id),
-      queuedBytes: way?.queuedBytes ?? 0,
-      way: self ? '' : (way?.state ?? ''),
-      wayDetail: way?.detail ?? '',
-      rttMs: way?.rttMs ?? null,
-      sentBytes: way?.sentBytes ?? 0,
-      receivedBytes: way?.receivedBytes ?? 0,
-      writes: way?.writes ?? 0,
+      queuedBytes: connection?.queuedBytes ?? 0,
+      way: self ? '' : (connection?.state ?? ''),
+      wayDetail: connection?.detail ?? '',
+      rttMs: connection?.rttMs ?? null,
+      sentBytes: connection?.sentBytes ?? 0,
+      receivedBytes: connection?.receivedBytes ?? 0,
+      writes: connection?.writes ?? 0,
     }
   })
 }
 
-/** The voter whose name a newcomer has: one joint change swaps the two once it has caught up. 0: nobody. */
+/**
+ * Returns the voter with the same name as learner `id`, or 0 if there is none. A joint configuration change
+ * swaps the two once the learner has caught up.
+ */
 const replacedBy = ({ member, members: { directory } }: Parts, id: number): number => {
   const { confState } = member.replica
   const { members } = directory

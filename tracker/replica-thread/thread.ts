@@ -1,6 +1,6 @@
-// Thread entry of the replica: opens the log, becomes a member of a cluster (or of one of its own), and runs
-// it. The only thread that writes the swarm table. Refuses: to go on after a panic of the core, a damaged log
-// or a bug: it says why and ends, and the process with it.
+// Entry point of the replica thread, the only thread that writes the swarm table. It opens the log,
+// bootstraps or joins a cluster, and runs the member. On a Raft panic, a corrupt log or a bug, it reports the
+// error and exits, which ends the process.
 
 import { randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
@@ -11,69 +11,80 @@ import { loadCore, RaftPanic } from '@skep/raft'
 import { type FolderError, folderError } from '../keys/folder.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
 import { LogDamaged, LogFormat, LogLocked, type LogStore, LogWriteFailed } from '../replica/log/log.ts'
-import { Slowness, slowable } from '../replica/log/slow.ts'
+import { DiskDelay, withDiskDelay } from '../replica/log/slow.ts'
 import { openLog } from '../replica/log/store.ts'
 import { type Identity, IdentityTooNew } from '../replica/membership/birth.ts'
-import { Birth, BirthRefused, BirthStopped, firstDirectory } from '../replica/membership/birth-flow.ts'
-import { LifeRefused } from '../replica/membership/lives.ts'
+import {
+  Bootstrap,
+  BootstrapError,
+  BootstrapStopped,
+  firstDirectory,
+} from '../replica/membership/birth-flow.ts'
+import { IncarnationRejected } from '../replica/membership/lives.ts'
 import { pskOf } from '../replica/transport/psk.ts'
 import type { Certificates } from '../replica/transport/security.ts'
-import type { Birth as BirthRecord } from '../swarm/entry.ts'
+import type { BootstrapRecord as BirthRecord } from '../swarm/entry.ts'
 import { allocate, type Limits, limitsFor } from '../swarm/layout.ts'
-import { LEVEL, LevelUnknown } from '../swarm/level.ts'
+import { LevelUnknown, MAX_CLUSTER_VERSION } from '../swarm/level.ts'
 import { loadOf } from './loading.ts'
-import type { ClusterOptions, FailureKind, News, Order, ReplicaOptions } from './messages.ts'
+import type {
+  ClusterOptions,
+  FailureKind,
+  ReplicaCommand,
+  ReplicaOptions,
+  ReplicaThreadEvent,
+} from './messages.ts'
 import { Network } from './network.ts'
 import { runMember } from './running.ts'
 
 const options = workerData as ReplicaOptions
 const port = parentPort!
-const say = (news: News): void => port.postMessage(news)
+const say = (event: ReplicaThreadEvent): void => port.postMessage(event)
 
-/** Memory of the Raft core: it keeps 4 MiB of the log, and Go collects when this is full. */
+/** Memory limit of the Raft core, at which Go collects garbage. The core caches 4 MiB of the log. */
 const CORE_BYTES = 32 * 1024 * 1024
 
 const main = async (): Promise<void> => {
   try {
     writeFileSync('/proc/thread-self/comm', 'replica')
   } catch {
-    // Only Linux names threads this way; nothing depends on it.
+    // Thread naming works only on Linux and is optional.
   }
-  port.on('message', early)
-  const slowness = new Slowness()
-  const log = await openLog(slowable(await disk(), slowness), {
+  port.on('message', handleEarlyCommand)
+  const slowness = new DiskDelay()
+  const log = await openLog(withDiskDelay(await disk(), slowness), {
     group: 0,
     loose: options.fsync === 'interval',
   })
-  goOn()
-  const { identity, network } = await become(log)
+  throwIfStopped()
+  const { identity, network } = await establishIdentity(log)
   const core = await loadCore({ memoryLimitBytes: CORE_BYTES, touch: true })
   core.warmUp()
-  goOn()
+  throwIfStopped()
   const buffers = allocate((identity.birth as BirthRecord).limits, process.arch === 'x64')
   const directory = firstDirectory(identity)
   await runMember({ options, say, log, slowness, core, identity, directory, buffers, network }, port)
 }
 
-/** Of the network, in force. */
+/** The active network keys. */
 let keys = (options.cluster?.networkKeys ?? []).map(pskOf)
 
-/** Of this replica, and whom it believes, in force. */
+/** The active replica certificate and trusted CAs. */
 let pem = options.cluster?.certificates?.pem
 
-/** Where others may be (`--peers-file`), in force; null: there is no such file. */
+/** The current addresses from `--peers-file`, or null if there is no such file. */
 let introducers = options.cluster?.introducers ?? null
 
-/** Told to stop while it is still becoming somebody: what is under way ends, and the rest is not begun. */
+/** Aborted by a stop command during startup. The current step ends and the remaining ones are skipped. */
 const stopped = new AbortController()
-const early = (order: Order): void => {
-  if (order.kind === 'stop') stopped.abort()
-  if (order.kind === 'keys') keys = order.keys.map(pskOf)
-  if (order.kind === 'certificates') pem = order.pem
-  if (order.kind === 'introducers') introducers = order.introducers
+const handleEarlyCommand = (command: ReplicaCommand): void => {
+  if (command.kind === 'stop') stopped.abort()
+  if (command.kind === 'keys') keys = command.keys.map(pskOf)
+  if (command.kind === 'certificates') pem = command.pem
+  if (command.kind === 'introducers') introducers = command.introducers
 }
-const goOn = (): void => {
-  if (stopped.signal.aborted) throw new BirthStopped('stopped before it answered')
+const throwIfStopped = (): void => {
+  if (stopped.signal.aborted) throw new BootstrapStopped('stopped before it answered')
 }
 
 const disk = async (): Promise<LogDisk> => {
@@ -83,12 +94,13 @@ const disk = async (): Promise<LogDisk> => {
 }
 
 /**
- * Who this replica is: from its log, or settled now with the others, and written down before anything else.
+ * Returns this replica's identity and network. The identity is read from the log, or agreed with the other
+ * replicas and persisted first.
  */
-const become = async (log: LogStore): Promise<{ identity: Identity; network: Network | null }> => {
+const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; network: Network | null }> => {
   const { cluster } = options
   let network: Network | null = null
-  const birth = new Birth({
+  const bootstrap = new Bootstrap({
     log,
     name: options.name,
     address: cluster?.address ?? '',
@@ -99,10 +111,10 @@ const become = async (log: LogStore): Promise<{ identity: Identity; network: Net
     ...(typeof options.id === 'number' ? { number: options.id } : {}),
     ask: (address, question) => network!.ask(address, question),
     randomWord: () => randomBytes(4).readInt32LE(),
-    level: LEVEL,
-    birth: newBirth,
-    refuses: (record) => lackOfRoom((record as BirthRecord).limits),
-    load: options.load ? loadOf(options.load, options, log, lackOfRoom) : null,
+    level: MAX_CLUSTER_VERSION,
+    birth: newBootstrapRecord,
+    refuses: (record) => capacityError((record as BirthRecord).limits),
+    load: options.load ? loadOf(options.load, options, log, capacityError) : null,
     pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
     say: (sentence) => say({ kind: 'note', sentence }),
   })
@@ -111,14 +123,14 @@ const become = async (log: LogStore): Promise<{ identity: Identity; network: Net
       cluster,
       { keys: () => keys, certificates: certificatesOf(cluster) },
       options.name,
-      LEVEL,
-      (question) => birth.answer(question),
+      MAX_CLUSTER_VERSION,
+      (question) => bootstrap.answer(question),
       () => introducers ?? [],
     )
     await network.transport.listen()
   }
-  stopped.signal.addEventListener('abort', () => birth.stop())
-  const identity = await birth.run()
+  stopped.signal.addEventListener('abort', () => bootstrap.stop())
+  const identity = await bootstrap.run()
   say({ kind: 'note', sentence: '' })
   return { identity, network }
 }
@@ -129,7 +141,7 @@ const certificatesOf = ({ certificates, replicaPort }: ClusterOptions): Certific
   return { pem: () => pem!, port, distance: port - replicaPort, required }
 }
 
-const newBirth = (clusterId: string, level: number): BirthRecord => {
+const newBootstrapRecord = (clusterId: string, level: number): BirthRecord => {
   const words = new Int32Array(new Uint8Array(randomBytes(28)).buffer)
   return {
     clusterId,
@@ -142,11 +154,14 @@ const newBirth = (clusterId: string, level: number): BirthRecord => {
   }
 }
 
-/** Every member applies the same entries, so every member needs the room that the cluster was born with. */
-const lackOfRoom = (born: Limits): string | null => {
-  const mine = limitsFor(options.memoryBytes, born.details, born.publications !== undefined)
+/**
+ * Returns an error message if `--memory` is too small for the cluster's bootstrap limits, or null. All
+ * members apply the same entries, so all need that capacity.
+ */
+const capacityError = (born: Limits): string | null => {
+  const available = limitsFor(options.memoryBytes, born.details, born.publications !== undefined)
   for (const name of ['torrents', 'pages4', 'pages6'] as const)
-    if (mine[name] < born[name])
+    if (available[name] < born[name])
       return (
         `this cluster was born with room for ${born.torrents} torrents and ${born.pages4 * 64} IPv4 peers; ` +
         `--memory ${Math.floor(options.memoryBytes / 2 ** 20)}MiB is less: start with at least what it was born with`
@@ -154,32 +169,33 @@ const lackOfRoom = (born: Limits): string | null => {
   return null
 }
 
-const folderFault = (error: unknown): FolderError =>
+const dataDirError = (error: unknown): FolderError =>
   folderError(options.dataDir, join(options.dataDir, 'replica'), error)
 
 const kindOf = (error: unknown): FailureKind => {
   if (error instanceof LogDamaged) return 'damaged'
   if (error instanceof LogLocked) return 'locked'
   if (error instanceof LogFormat) return 'format'
-  if (error instanceof BirthStopped) return 'stopped'
-  if (error instanceof BirthRefused || error instanceof IdentityTooNew || error instanceof LevelUnknown)
+  if (error instanceof BootstrapStopped) return 'stopped'
+  if (error instanceof BootstrapError || error instanceof IdentityTooNew || error instanceof LevelUnknown)
     return 'refused'
-  if (error instanceof LifeRefused) return 'copy'
+  if (error instanceof IncarnationRejected) return 'copy'
   if (error instanceof RaftPanic) return 'panic'
   const { code, syscall } = error as NodeJS.ErrnoException
   if (syscall === 'listen' || syscall === 'getaddrinfo') return 'port'
   if (!(error instanceof LogWriteFailed) && typeof code !== 'string') return 'bug'
-  const { exitCode } = folderFault(error)
+  const { exitCode } = dataDirError(error)
   return exitCode === TEMPORARY ? 'full' : exitCode === NO_PERMISSION ? 'forbidden' : 'disk'
 }
 
 const failed = (error: unknown): void => {
-  const { message: told, stack } = error instanceof Error ? error : new Error(String(error))
+  const { message: originalMessage, stack } = error instanceof Error ? error : new Error(String(error))
   const failure = kindOf(error)
-  const message = failure === 'full' || failure === 'forbidden' ? folderFault(error).message : told
+  const message =
+    failure === 'full' || failure === 'forbidden' ? dataDirError(error).message : originalMessage
   say({ kind: 'failed', failure, message, ...(stack === undefined ? {} : { stack }) })
   port.close()
-  // The message is on its way; nothing else may run on this state.
+  // Let the message go out, then exit so that nothing else runs on inconsistent state.
   setImmediate(() => process.exit(1))
 }
 

@@ -1,11 +1,10 @@
-// The cluster as this member sees it now, for whoever decides about members.
-// Refuses: to decide.
+// Builds this member's current view of the cluster, which is the input to membership decisions.
 
 import type { Directory } from '../replica/membership/directory.ts'
 import { NUMBERS_FROM } from '../replica/membership/numbers.ts'
-import { seenBy, type View } from '../replica/membership/view.ts'
+import { type View, viewFromMember } from '../replica/membership/view.ts'
 import { monotonicMs } from '../threads/state.ts'
-import type { Bulletin } from './bulletin.ts'
+import type { MemberReports } from './bulletin.ts'
 import type { Parts } from './parts.ts'
 
 export function viewOf(parts: Parts): View {
@@ -13,21 +12,21 @@ export function viewOf(parts: Parts): View {
   const nowMs = monotonicMs()
   return {
     self: identity.memberId,
-    ...seenBy(parts.member, parts.members.directory, nowMs),
+    ...viewFromMember(parts.member, parts.members.directory, nowMs),
     deadAfterMs: keepaliveMs * missed,
     maxVoters: options.cluster?.maxVoters ?? 1,
     promotes: options.cluster?.promotes ?? false,
-    // Before the lease the log may have it already.
+    // Without a lease the directory may be stale, and the move may already be in the log.
     moved: parts.member.mayAnswer(nowMs) ? (parts.network?.moved() ?? []) : [],
-    ...wishesOf(parts.store.level, parts.members.directory, bulletin),
+    ...desiredNumbersOf(parts.store.level, parts.members.directory, bulletin),
     controlOf: (id) => bulletin.of(id)?.control ?? '',
   }
 }
 
-/** The numbers that members were told, by their own word. */
-export const wishesOf = (
+/** Returns the member numbers (`--id`) that members request in their status reports. */
+export const desiredNumbersOf = (
   level: number,
   { members }: Directory,
-  bulletin: Pick<Bulletin, 'of'>,
+  bulletin: Pick<MemberReports, 'of'>,
 ): Pick<View, 'wishes'> =>
   level < NUMBERS_FROM ? {} : { wishes: new Map(members.map(({ id }) => [id, bulletin.of(id)?.number ?? 0])) }

@@ -1,6 +1,6 @@
-// A few members in one thread, for tests: virtual time, disks in memory, frames that are lost, late, twice or
-// out of order as a seed says. The simulator (tracker/sim) does this at length; here each test is one story.
-// Refuses: real time, and a promise that is broken: every answer is checked as it is given.
+// Single-threaded test cluster with virtual time, in-memory disks, and seeded frame loss, delay, duplication
+// and reordering. Invariants are checked after every step. It serves scripted scenarios; long randomized runs
+// use the simulator in tracker/sim.
 
 import assert from 'node:assert/strict'
 import { type Core, loadCore } from '@skep/raft'
@@ -21,15 +21,15 @@ import { encodeBatchHead } from './transport/frame-body.ts'
 
 const MINUTE = 60_000
 
-export type Asked = {
+export type ClientRequest = {
   readonly by: number
   readonly askedMs: number
   outcome: string | null
   answeredMs: number
 }
 
-/** One life of a member. */
-export class Life {
+/** One incarnation of a member. */
+class TestNode {
   readonly id: number
   readonly world: Cluster
   readonly disk: MemoryDisk
@@ -40,7 +40,7 @@ export class Life {
   private readonly clock: WireClock
   alive = true
   paused = false
-  /** Its write is done at this time. */
+  /** Completion time of the disk write in progress, or null if there is none. */
   busyUntilMs: number | null = null
 
   constructor(
@@ -83,7 +83,7 @@ export class Life {
     this.clients.onApplied = (number) => this.member.forward.applied(id, incarnation, number)
   }
 
-  /** Monotonic, of this member: each has a zero of its own. */
+  /** This member's monotonic clock. Each member has a different offset. */
   get now(): number {
     return this.world.nowMs + this.id * 1000
   }
@@ -92,7 +92,7 @@ export class Life {
     const frame: Frame = { ...newFrame(), kind, from: this.id, to, body: Uint8Array.from(body) }
     this.member.stamp(to, frame)
     frame.sentUs = this.clock.toWire(this.now)
-    // What cannot be written cannot be sent either.
+    // Encode the header to check that the frame is serializable.
     writeHeader(new DataView(new ArrayBuffer(64)), 0, frame, frame, body.length)
     this.world.carry(frame)
     return true
@@ -103,7 +103,7 @@ export class Life {
     this.member.receive({ ...frame, echoMs }, this.now)
   }
 
-  /** Whether anything was done. */
+  /** Runs one loop iteration. Returns true if it did any work. */
   async turn(): Promise<boolean> {
     const { member, log } = this
     this.clients.nowMs = this.now
@@ -140,10 +140,10 @@ export class Life {
 export type ClusterOptions = {
   readonly seed?: number
   readonly options?: Partial<MemberOptions<unknown>>
-  /** Shares of frames. */
+  /** Fractions of frames that are lost (`loss`) and duplicated (`twice`). */
   readonly loss?: number
   readonly twice?: number
-  /** Frames take between 0.2 ms and this. */
+  /** Maximum random delay, added to a base latency of 0.2 ms. */
   readonly delayMs?: number
 }
 
@@ -153,17 +153,17 @@ export class Cluster {
   readonly core: Core
   readonly random: Random
   readonly options: Partial<MemberOptions<unknown>>
-  readonly lives = new Map<number, Life>()
-  readonly asked = new Map<number, Asked>()
+  readonly lives = new Map<number, TestNode>()
+  readonly asked = new Map<number, ClientRequest>()
   private readonly o: ClusterOptions
-  private air: { atMs: number; frame: Frame }[] = []
+  private inFlight: { atMs: number; frame: Frame }[] = []
   private readonly cut = new Set<string>()
   nowMs = 0
   diskMs = 0.3
   loss: number
-  /** Every frame sent, for tests that look for one. Returns false: it is lost. */
+  /** Called for every frame sent. Return false to drop the frame. */
   onFrame: (frame: Frame) => boolean = () => true
-  /** Nobody but the leader of the newest term may hold a leader's lease; checked after each event. */
+  /** The last value submitted by `ask`. */
   private value = 0
 
   private constructor(core: Core, o: ClusterOptions) {
@@ -187,37 +187,39 @@ export class Cluster {
     return cluster
   }
 
-  private async boot(id: number, disk: MemoryDisk, log: LogStore): Promise<Life> {
+  private async boot(id: number, disk: MemoryDisk, log: LogStore): Promise<TestNode> {
     const ledger = new Ledger()
     await restoreSnapshot(log, ledger)
-    const life = new Life(this, id, disk, log, ledger, await log.nextIncarnation())
-    this.lives.set(id, life)
-    return life
+    const node = new TestNode(this, id, disk, log, ledger, await log.nextIncarnation())
+    this.lives.set(id, node)
+    return node
   }
 
-  /** A member that knows nothing yet. */
-  async newcomer(id: number): Promise<Life> {
+  /** Starts a member with an empty log. */
+  async newcomer(id: number): Promise<TestNode> {
     const disk = memoryDisk(`m${id}`)
     return this.boot(id, disk, await openLog(disk, { group: 0, loose: false }))
   }
 
   kill(id: number): void {
-    const life = this.lives.get(id)!
-    life.alive = false
+    const node = this.lives.get(id)!
+    node.alive = false
     for (const asked of this.asked.values())
       if (asked.by === id && asked.outcome === null) asked.outcome = 'lost'
   }
 
-  async restart(id: number): Promise<Life> {
+  async restart(id: number): Promise<TestNode> {
     const disk = this.lives.get(id)!.disk.crash()
     return this.boot(id, disk, await openLog(disk, { group: 0, loose: false }))
   }
 
-  /** Cuts (or mends) the way both ways between members of the two sides. */
+  /**
+   * Partitions the two sides from each other in both directions, or heals the partition if `cut` is false.
+   */
   part(one: readonly number[], other: readonly number[], cut = true): void {
     for (const a of one)
       for (const b of other)
-        for (const way of [`${a} ${b}`, `${b} ${a}`]) cut ? this.cut.add(way) : this.cut.delete(way)
+        for (const link of [`${a} ${b}`, `${b} ${a}`]) cut ? this.cut.add(link) : this.cut.delete(link)
   }
 
   carry(frame: Frame): void {
@@ -225,41 +227,41 @@ export class Cluster {
       return
     const times = this.random.chance(this.o.twice ?? 0) ? 2 : 1
     for (let i = 0; i < times; i++)
-      this.air.push({ frame, atMs: this.nowMs + 0.2 + this.random.unit() * (this.o.delayMs ?? 0.3) })
+      this.inFlight.push({ frame, atMs: this.nowMs + 0.2 + this.random.unit() * (this.o.delayMs ?? 0.3) })
   }
 
-  /** A snapshot on its way: whole, after a moment. */
-  carrySnapshot(from: Life, to: number, message: Uint8Array): void {
-    const life = this.lives.get(to)
+  /** Transfers a whole snapshot asynchronously. */
+  carrySnapshot(from: TestNode, to: number, message: Uint8Array): void {
+    const node = this.lives.get(to)
     const record = JSON.parse(Buffer.from(messageInfo(message)!.snapshot!.data).toString()) as SnapshotRecord
-    if (life?.alive !== true || this.cut.has(`${from.id} ${to}`)) {
+    if (node?.alive !== true || this.cut.has(`${from.id} ${to}`)) {
       from.member.reportSnapshot(to, false)
       return
     }
     this.streams.push(
       (async () => {
         const { index, term, confState } = record
-        const writer = await life.log.createSnapshot({ index, term, confState }, false)
+        const writer = await node.log.createSnapshot({ index, term, confState }, false)
         for await (const chunk of from.log.readSnapshot(from.log.snapshot!)) await writer.write(chunk)
         const kept = await writer.commit()
-        if (life.alive) life.member.stepSnapshot(message, kept, life.now)
+        if (node.alive) node.member.stepSnapshot(message, kept, node.now)
         if (from.alive) from.member.reportSnapshot(to, true)
       })(),
     )
   }
   private streams: Promise<void>[] = []
 
-  /** A client of member `by` asks for something; returns its number. */
+  /** Submits a client change to member `by`. Returns its unique value. */
   ask(by: number): number {
-    const life = this.lives.get(by)!
+    const node = this.lives.get(by)!
     this.value++
-    life.clients.nowMs = life.now
+    node.clients.nowMs = node.now
     this.asked.set(this.value, { by, askedMs: this.nowMs, outcome: null, answeredMs: 0 })
-    life.clients.ask(this.value)
+    node.clients.ask(this.value)
     return this.value
   }
 
-  private answer(value: number, outcome: string): void {
+  private recordOutcome(value: number, outcome: string): void {
     const asked = this.asked.get(value)!
     assert.equal(asked.outcome, null, `${value} was told twice`)
     asked.outcome = outcome
@@ -271,27 +273,27 @@ export class Cluster {
       (l) => l.member.replica.status.role === 'leader' && l.member.mayAnswer(l.now) && !l.paused,
     )
     assert.ok(leaders.length <= 1, `two leases: ${leaders.map((l) => l.id).join(', ')} at ${this.nowMs}`)
-    for (const life of this.living) {
-      if (!life.member.mayAnswer(life.now)) {
-        // Errors need no lease.
-        const errors = life.clients.told.filter((t) => t.outcome !== 'applied')
-        life.clients.told = life.clients.told.filter((t) => t.outcome === 'applied')
-        for (const t of errors) this.answer(t.value, t.outcome)
+    for (const node of this.living) {
+      if (!node.member.mayAnswer(node.now)) {
+        // Errors may be reported without a lease.
+        const errors = node.clients.told.filter((t) => t.outcome !== 'applied')
+        node.clients.told = node.clients.told.filter((t) => t.outcome === 'applied')
+        for (const t of errors) this.recordOutcome(t.value, t.outcome)
         continue
       }
-      for (const t of life.clients.told.splice(0)) this.answer(t.value, t.outcome)
+      for (const t of node.clients.told.splice(0)) this.recordOutcome(t.value, t.outcome)
     }
   }
 
-  get living(): Life[] {
+  get living(): TestNode[] {
     return [...this.lives.values()].filter((l) => l.alive)
   }
 
-  get leader(): Life | null {
+  get leader(): TestNode | null {
     return this.living.find((l) => l.member.replica.leads && l.member.mayAnswer(l.now)) ?? null
   }
 
-  /** Runs until `until` says so; false: not within `ms`. */
+  /** Runs until the condition is true. Returns false if that does not happen within `ms`. */
   async until(until: () => boolean, ms = MINUTE): Promise<boolean> {
     const end = this.nowMs + ms
     for (;;) {
@@ -299,7 +301,7 @@ export class Cluster {
       if (until()) return true
       const next = Math.min(
         ...this.living.filter((l) => !l.paused).map((l) => l.due()),
-        ...this.air.filter((a) => this.lives.get(a.frame.to)?.paused !== true).map((a) => a.atMs),
+        ...this.inFlight.filter((a) => this.lives.get(a.frame.to)?.paused !== true).map((a) => a.atMs),
         Number.POSITIVE_INFINITY,
       )
       if (next > end) {
@@ -319,25 +321,30 @@ export class Cluster {
     for (let busy = true; busy; ) {
       busy = false
       await Promise.all(this.streams.splice(0))
-      const due = this.air.filter((a) => a.atMs <= this.nowMs && this.lives.get(a.frame.to)?.paused !== true)
-      this.air = this.air.filter((a) => !due.includes(a))
+      const due = this.inFlight.filter(
+        (a) => a.atMs <= this.nowMs && this.lives.get(a.frame.to)?.paused !== true,
+      )
+      this.inFlight = this.inFlight.filter((a) => !due.includes(a))
       due.sort((a, b) => a.atMs - b.atMs)
       for (const { frame } of due) {
-        const life = this.lives.get(frame.to)
-        if (life?.alive === true) life.receive(frame)
+        const node = this.lives.get(frame.to)
+        if (node?.alive === true) node.receive(frame)
         busy = true
       }
-      for (const life of this.living) {
-        if (life.paused) continue
-        if (await life.turn()) busy = true
-        life.member.abandonLate(life.now)
-        await life.member.replica.snapshots.running
+      for (const node of this.living) {
+        if (node.paused) continue
+        if (await node.turn()) busy = true
+        node.member.abandonLate(node.now)
+        await node.member.replica.snapshots.running
       }
       this.check()
     }
   }
 
-  /** Everything that was answered is everywhere, once; nothing refused is anywhere; all tables are equal. */
+  /**
+   * Asserts that all members have equal state, with every acknowledged change exactly once and no rejected
+   * change.
+   */
   agree(): void {
     const lives = this.living.filter((l) => !l.member.removed)
     const [first, ...rest] = lives

@@ -1,4 +1,5 @@
-// A machine that counts, and the small world a loop is tested in: no swarm, no thread, no clock.
+// Test helpers for the Raft loop: a counter state machine and a single replica, without swarms, threads or a
+// real clock.
 
 import type { Core } from '@skep/raft'
 import { loadCore } from '@skep/raft'
@@ -10,7 +11,7 @@ import type { ReplicaOptions } from './replica.ts'
 import { DONE, IDLE, Replica } from './replica.ts'
 import { restoreSnapshot } from './snapshots.ts'
 
-/** Adds up the numbers in the entries (8 bytes each) and remembers the order of what it was told. */
+/** State machine that sums the uint32 at the start of each entry and records the calls that it receives. */
 export class Counter implements Machine {
   sum = 0
   seen: string[] = []
@@ -39,7 +40,7 @@ export class Counter implements Machine {
   }
 }
 
-/** Proposes the numbers it is given, one an entry, at once. */
+/** Entry source that proposes each queued number immediately, one per entry. */
 export class Numbers implements Source {
   queue: number[] = []
   size = 8
@@ -65,7 +66,7 @@ export class Numbers implements Source {
 }
 
 let shared: Promise<Core> | null = null
-/** One instance for all tests of a file: groups do not meet. */
+/** Returns a core shared by all tests of a file. Its groups are independent. */
 export const testCore = (): Promise<Core> => (shared ??= loadCore({ random: () => 0.5, now: () => 1 }))
 
 export type World = { replica: Replica; counter: Counter; numbers: Numbers; now: number }
@@ -97,7 +98,7 @@ export const startReplica = async (log: LogStore, options: Partial<ReplicaOption
   return { replica, counter, numbers, now: 0 }
 }
 
-/** Turns until there is nothing to do. */
+/** Runs the loop until it is idle. */
 export const settle = async (w: World): Promise<void> => {
   for (;;) {
     const what = w.replica.turn(w.now)

@@ -1,5 +1,6 @@
-// Drives a member in production: turns, waits for writes, sleeps, and mends a log whose writes fail.
-// Refuses: deciding anything about Raft; the simulator drives the same member with time of its own.
+// The production event loop for a member: runs iterations, awaits disk writes, sleeps, and recovers the log
+// after write failures. It makes no Raft decisions, so the simulator can drive the same member in virtual
+// time.
 
 import { histogram, observe } from './histogram.ts'
 import type { LogStore } from './log/log.ts'
@@ -7,45 +8,48 @@ import { LogWriteFailed } from './log/log.ts'
 import type { Member } from './member.ts'
 import { DONE, WRITING } from './replica.ts'
 
-/** Between attempts to mend a log, milliseconds: doubled from the first to the second. */
-const MEND_FIRST_MS = 100
-const MEND_MOST_MS = 5000
-/** While writes fail: between two words of the member to the others and to its own clients, milliseconds. */
-const STALLED_MS = 50
+/** Initial delay between log recovery attempts. It doubles up to the maximum below. */
+const INITIAL_RETRY_MS = 100
+const MAX_RETRY_MS = 5000
+/** Interval at which a member with a failing log notifies the other members and its clients. */
+const STALL_NOTIFY_MS = 50
 
-export type Surroundings = {
+export type DriveOptions = {
   readonly member: Pick<Member<never>, 'turn' | 'finish' | 'writing' | 'stalled' | 'mended' | 'replica'>
   readonly log: LogStore
   now(): number
-  /** Before each turn: what goes on beside Raft has its turn. */
+  /** Called before each iteration, for work outside Raft. */
   between(nowMs: number): void
-  /** Something was done: what others see of the member is brought up to date. */
+  /** Called after work was done, to update the member's externally visible state. */
   published(): void
-  /** Resolves when something came in, or when the member is due. */
+  /** Resolves when input arrives or the member's next deadline passes. */
   sleep(): Promise<void>
   pause(ms: number): Promise<void>
-  /** Writes fail: called at once and before each attempt to mend. Null: they work again. */
+  /** Called with the write error before each recovery attempt, and with null once writes work again. */
   failing(error: LogWriteFailed | null): void
-  /** True: leave the loop after this turn. */
+  /** Returns true if the loop should exit. */
   ended(): boolean
 }
 
-export type Driven = { readonly syncMs: ReturnType<typeof histogram>; failedWrites: number }
+export type DriveStats = { readonly syncMs: ReturnType<typeof histogram>; failedWrites: number }
 
-/** Runs until `ended`; `driven` is kept up to date meanwhile. Throws what is no full or failing disk. */
-export const drive = async (s: Surroundings, driven: Driven): Promise<void> => {
+/**
+ * Runs the loop until `ended` returns true, updating the statistics in `driven`. Throws any error other than
+ * a failed log write.
+ */
+export const drive = async (s: DriveOptions, driven: DriveStats): Promise<void> => {
   const { member } = s
   while (!s.ended()) {
-    // Something beside the loop (a snapshot, a compaction) has failed to write: the log takes nothing until
-    // it is mended, so no Ready may be taken from the core, whose entries would then be on no disk.
-    if (s.log.failed !== null && !(await healed(s, driven))) return
+    // A write outside the loop (snapshot, compaction) has failed. The log accepts nothing until it recovers,
+    // so do not take a Ready, whose entries could not be persisted.
+    if (s.log.failed !== null && !(await recoverLog(s, driven))) return
     const now = s.now()
     s.between(now)
     const did = member.turn(now)
     s.published()
     if (did === DONE) continue
     if (did === WRITING) {
-      if (!(await written(s, now, driven))) return
+      if (!(await awaitWrite(s, now, driven))) return
       member.finish(s.now())
       s.published()
       continue
@@ -54,8 +58,8 @@ export const drive = async (s: Surroundings, driven: Driven): Promise<void> => {
   }
 }
 
-/** True: on disk, sooner or later. False: told to stop before it was. */
-const written = async (s: Surroundings, began: number, driven: Driven): Promise<boolean> => {
+/** Awaits the current write, recovering the log if it fails. Returns false if the loop was stopped first. */
+const awaitWrite = async (s: DriveOptions, began: number, driven: DriveStats): Promise<boolean> => {
   try {
     await s.member.writing
     observe(driven.syncMs, s.now() - began)
@@ -63,21 +67,21 @@ const written = async (s: Surroundings, began: number, driven: Driven): Promise<
   } catch (error) {
     if (!(error instanceof LogWriteFailed)) throw error
   }
-  return healed(s, driven)
+  return recoverLog(s, driven)
 }
 
 /**
- * The loop stands still: nothing of a Ready may be sent or counted as stored before it is on disk. False:
- * told to stop.
+ * Blocks the loop until the log has recovered, because a Ready must be on disk before it is sent or counted
+ * as stored. Returns false if the loop was stopped first.
  */
-const healed = async (s: Surroundings, driven: Driven): Promise<boolean> => {
-  for (let wait = MEND_FIRST_MS; s.log.failed !== null; wait = Math.min(2 * wait, MEND_MOST_MS)) {
+const recoverLog = async (s: DriveOptions, driven: DriveStats): Promise<boolean> => {
+  for (let wait = INITIAL_RETRY_MS; s.log.failed !== null; wait = Math.min(2 * wait, MAX_RETRY_MS)) {
     driven.failedWrites++
     s.failing(s.log.failed)
     for (const untilMs = s.now() + wait; s.now() < untilMs && !s.ended(); ) {
       s.member.stalled(s.now())
       s.published()
-      await s.pause(STALLED_MS)
+      await s.pause(STALL_NOTIFY_MS)
     }
     if (s.ended()) return false
     await s.log.heal().catch((error: unknown) => {
@@ -90,4 +94,4 @@ const healed = async (s: Surroundings, driven: Driven): Promise<boolean> => {
   return true
 }
 
-export const newDriven = (): Driven => ({ syncMs: histogram(), failedWrites: 0 })
+export const newDriveStats = (): DriveStats => ({ syncMs: histogram(), failedWrites: 0 })

@@ -1,5 +1,5 @@
-// What happened to a cluster, as one member saw it: the last thousand events, as plain data.
-// Refuses: wall time (the reader adds it) and sentences; whoever shows events makes those.
+// A member's log of the last 1,000 cluster events, as plain data. Readers convert the times to wall-clock
+// time and format the events.
 
 export type EventKind =
   | 'started'
@@ -20,25 +20,27 @@ export type EventKind =
   | 'changes refused'
   | 'changes taken'
   | 'fault'
-  /** Somebody asked for a change by the control API. */
+  /** Audit event: a change was requested through the control API. */
   | 'asked'
 
 export type ClusterEvent = {
-  /** Counts from 1. */
+  /** Sequence number, starting at 1. */
   readonly number: number
-  /** Monotonic milliseconds of this member. */
+  /** Time on this member's monotonic clock. */
   readonly atMs: number
   readonly kind: EventKind
   readonly term: number
-  /** Whom it is about; 0: nobody in particular. */
+  /** The member that the event concerns, or 0 for none. */
   readonly member: number
   readonly detail: string
 }
 
-/** Events kept. */
-const EVENTS_KEPT = 1000
-/** Of them, of kind 'asked': a script that makes a thousand changes leaves the elections to be seen. */
-const ASKED_KEPT = 500
+/** Maximum number of events kept. */
+const MAX_EVENTS = 1000
+/**
+ * Maximum number of audit events ('asked') among them, so that a busy script cannot push out the elections.
+ */
+const MAX_AUDIT_EVENTS = 500
 
 export class Timeline {
   private readonly events: ClusterEvent[] = []
@@ -46,15 +48,15 @@ export class Timeline {
 
   add(atMs: number, kind: EventKind, term: number, member = 0, detail = ''): void {
     this.events.push({ number: ++this.count, atMs, kind, term, member, detail })
-    if (kind === 'asked' && this.events.filter((e) => e.kind === 'asked').length > ASKED_KEPT)
+    if (kind === 'asked' && this.events.filter((e) => e.kind === 'asked').length > MAX_AUDIT_EVENTS)
       this.events.splice(
         this.events.findIndex((e) => e.kind === 'asked'),
         1,
       )
-    if (this.events.length > EVENTS_KEPT) this.events.shift()
+    if (this.events.length > MAX_EVENTS) this.events.shift()
   }
 
-  /** Those after number `since`, oldest first. */
+  /** Returns the events after number `since`, oldest first. */
   after(since: number): readonly ClusterEvent[] {
     return this.events.filter((e) => e.number > since)
   }

@@ -1,13 +1,12 @@
-// How long something took, counted in buckets of fixed bounds, so that counts of several members add up.
-// Refuses: percentiles; whoever reads the counts makes them.
+// Duration histogram with fixed buckets, so that the histograms of several members can be summed.
 
-/** Upper bounds in milliseconds; one more bucket takes the rest. */
+/** Upper bounds of the buckets. A final bucket holds everything above them. */
 const BOUNDS_MS = [
   0.1, 0.2, 0.3, 0.5, 0.75, 1, 1.5, 2, 3, 5, 7.5, 10, 20, 50, 100, 250, 500, 1000, 5000,
 ] as const
 
 export type Histogram = {
-  /** One more than `BOUNDS_MS`. */
+  /** One count per bound in `BOUNDS_MS`, plus the overflow bucket. */
   readonly counts: number[]
   sumMs: number
   count: number

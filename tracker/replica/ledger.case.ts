@@ -1,5 +1,5 @@
-// A machine and its feed for tests of members: numbers are joined in batches, each is applied once, in order.
-// Refuses: swarms. What an entry looks like is JSON here.
+// A state machine and feed for member tests. Clients submit numbers in batches, and each batch is applied
+// once and in order. Entries are JSON.
 
 import type { Fed, Feed } from './batches/feed.ts'
 import type { Machine, MachineSnapshot } from './machine.ts'
@@ -10,7 +10,7 @@ type Batch = { readonly values: number[]; abandoned: boolean }
 const json = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value))
 const parse = <T>(bytes: Uint8Array): T => JSON.parse(Buffer.from(bytes).toString()) as T
 
-/** The table: all values ever applied, in order, and each member's last batch. */
+/** State machine that holds all applied values in order, and each member's last batch. */
 export class Ledger implements Machine {
   values: number[] = []
   timeMs = 0
@@ -53,18 +53,18 @@ export class Ledger implements Machine {
   }
 }
 
-/** Clients of one life of a member: what they asked for, and what became of it. */
+/** Feed for one incarnation of a member. Records the submitted values and their outcomes. */
 export class Clients implements Feed<Batch> {
   readonly member: number
   readonly incarnation: number
   readonly ledger: Ledger
-  /** `--consistency relaxed`. */
+  /** True for `--consistency relaxed`. */
   relaxed = false
-  /** Values that wait for a batch, and since when. */
+  /** Values waiting for a batch, with their arrival times. */
   waiting: { value: number; sinceMs: number }[] = []
-  /** Told, but not yet let out: answers leave only under a lease. */
+  /** Outcomes not yet delivered to clients. Successful responses are sent only under a lease. */
   told: { value: number; outcome: string }[] = []
-  private parked: Batch[] = []
+  private pending: Batch[] = []
   private lastMs = Number.NEGATIVE_INFINITY
   nowMs = 0
 
@@ -74,8 +74,8 @@ export class Clients implements Feed<Batch> {
     this.ledger = ledger
     ledger.onBatch = (s) => {
       if (s.member !== member || s.incarnation !== incarnation) return
-      const batch = this.parked.shift()!
-      if (!batch.abandoned) this.tellAll(batch.values, 'applied')
+      const batch = this.pending.shift()!
+      if (!batch.abandoned) this.reportAll(batch.values, 'applied')
       this.onApplied(s.number)
     }
   }
@@ -84,7 +84,7 @@ export class Clients implements Feed<Batch> {
   ask(...values: number[]): void {
     this.waiting.push(...values.map((value) => ({ value, sinceMs: this.nowMs })))
   }
-  private tellAll(values: readonly number[], outcome: string): void {
+  private reportAll(values: readonly number[], outcome: string): void {
     for (const value of values) this.told.push({ value, outcome })
   }
 
@@ -96,33 +96,33 @@ export class Clients implements Feed<Batch> {
     if (taken.length === 0) return null
     this.lastMs = nowMs
     const values = taken.map((t) => t.value)
-    if (this.relaxed) this.tellAll(values, 'applied')
+    if (this.relaxed) this.reportAll(values, 'applied')
     const content = { values, abandoned: this.relaxed }
-    this.parked.push(content)
+    this.pending.push(content)
     const { member, incarnation } = this
     return { section: json({ member, incarnation, number, values }), content, sinceMs: taken[0]!.sinceMs }
   }
   end(content: Batch, outcome: 'applied' | 'refused' | 'unknown'): void {
-    if (!content.abandoned) this.tellAll(content.values, outcome)
+    if (!content.abandoned) this.reportAll(content.values, outcome)
     if (outcome === 'unknown') content.abandoned = true
-    else this.parked.splice(this.parked.indexOf(content), 1)
+    else this.pending.splice(this.pending.indexOf(content), 1)
   }
   refuseWaiting(): number {
-    const given = this.waiting.splice(0)
-    this.tellAll(
-      given.map((w) => w.value),
+    const rejected = this.waiting.splice(0)
+    this.reportAll(
+      rejected.map((w) => w.value),
       'refused',
     )
-    return given.length
+    return rejected.length
   }
   dropWaiting(beforeMs: number): number {
-    const late = this.waiting.filter((w) => w.sinceMs < beforeMs)
+    const timedOut = this.waiting.filter((w) => w.sinceMs < beforeMs)
     this.waiting = this.waiting.filter((w) => w.sinceMs >= beforeMs)
-    this.tellAll(
-      late.map((w) => w.value),
+    this.reportAll(
+      timedOut.map((w) => w.value),
       'unknown',
     )
-    return late.length
+    return timedOut.length
   }
   tell(): void {}
   entry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {

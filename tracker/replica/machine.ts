@@ -1,27 +1,33 @@
-// What the replica replicates, as it sees it: three methods. replica/ knows nothing of swarms.
+// The interface of the replicated state machine. It keeps replica/ independent of swarms.
 
-/** Called for each committed normal entry, in log order, once. */
+/** A replicated state machine. It receives each committed normal entry once, in log order. */
 export interface Machine {
   /**
-   * Applies one entry: deterministic, never throws for a committed entry. `data` is valid only during the
-   * call.
+   * Applies one entry. Must be deterministic and must not throw for a committed entry. `data` is valid only
+   * during the call.
    */
   apply(index: number, term: number, data: Uint8Array): void
-  /** After the committed entries of one Ready: outcomes become visible to the front ends here. */
+  /**
+   * Called after the committed entries of a Ready are applied. Outcomes become visible to the front ends
+   * here.
+   */
   applied(index: number): void
-  /** Begins a snapshot at the applied index; the machine goes on applying while `chunks` are read. */
+  /** Starts a snapshot at the applied index. The machine keeps applying entries while `chunks` is read. */
   snapshot(): MachineSnapshot
-  /** The first entry that `apply` may read again in the log, which is kept from there on; Infinity: none. */
+  /**
+   * Index of the oldest entry that `apply` may read back from the log, which must not be compacted. Infinity
+   * if there is none.
+   */
   readonly keeps?: number
-  /** Replaces the state: chunks in order, each checked; throws a readable error when one does not fit. */
+  /** Replaces the state from a snapshot's chunks. Throws a descriptive error if a chunk is invalid. */
   restore(chunks: AsyncIterable<Uint8Array>): Promise<void>
 }
 
 export interface MachineSnapshot {
-  /** Whole size, bytes, as far as known beforehand (for progress). */
+  /** Estimated total size, for progress reporting. */
   readonly bytes: number
-  /** Self-checked chunks in order. A chunk is valid until the next is asked for. */
+  /** Yields self-validating chunks in order. Each is valid until the next is requested. */
   chunks(): AsyncIterable<Uint8Array>
-  /** Gives up early; harmless after the end. */
+  /** Abandons the snapshot. Safe to call after it has been read. */
   release(): void
 }

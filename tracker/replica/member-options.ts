@@ -1,5 +1,4 @@
-// What a member is given: the core, the log, the machine, the feed, the network, and the times it keeps.
-// Refuses: defaults that hide a choice.
+// A member's dependencies (Raft core, log, state machine, feed, transport) and timing options.
 
 import type { ConfState, Core, Entry } from '@skep/raft'
 import type { Feed } from './batches/feed.ts'
@@ -7,20 +6,22 @@ import type { LogStore } from './log/log.ts'
 import type { Machine } from './machine.ts'
 import type { ClusterTransport } from './transport/transport.ts'
 
-/** What a member uses of the network. */
+/** The part of the transport that a member uses. */
 export type MemberTransport = Pick<
   ClusterTransport,
   'send' | 'sendBatch' | 'sendNotice' | 'keepalive' | 'flush'
 >
 
 /**
- * Snapshots travel beside Raft's messages (transfer/transfer.ts). All bytes are views: copied before the call
- * returns.
+ * Transfers snapshots outside Raft messages (see transfer/transfer.ts). Messages are views, which must be
+ * copied before the call returns.
  */
-export interface SnapshotWays {
-  /** Raft wants `to` to have the snapshot that this MsgSnap names. `Member.reportSnapshot` must follow. */
+export interface SnapshotTransport {
+  /**
+   * Sends `to` the snapshot named in this MsgSnap. The result must be reported with `Member.reportSnapshot`.
+   */
   offer(to: number, message: Uint8Array): void
-  /** A MsgSnap came: `Member.stepSnapshot` once its snapshot is here, complete and synced. */
+  /** Handles a received MsgSnap. Call `Member.stepSnapshot` once the snapshot is complete and synced. */
   arrived(from: number, message: Uint8Array): void
 }
 
@@ -33,34 +34,41 @@ export type MemberOptions<T> = {
   readonly machine: Machine
   readonly feed: Feed<T>
   readonly transport: MemberTransport
-  readonly snapshots: SnapshotWays | null
+  readonly snapshots: SnapshotTransport | null
   readonly keepaliveMs: number
-  /** Keepalives without which a leader is taken for dead. */
+  /**
+   * Number of missed keepalives after which the leader is considered dead. The election timeout is `missed *
+   * keepaliveMs`.
+   */
   readonly missed: number
-  /** A batch or a section waits this long for company, milliseconds. */
+  /** How long a batch or section waits for more changes. */
   readonly lingerMs: number
-  /** A change waits at most this long for its outcome, milliseconds. */
+  /** Maximum time that a change waits for its outcome. */
   readonly parkForMs: number
   readonly loose: boolean
   readonly snapshotLogBytes: number
-  /** Has never run before: it cannot have promised anything to anybody. */
+  /** True on the first start, when no leader's lease can depend on this member. */
   readonly fresh: boolean
-  /** Who should rather lead: the higher. Default: the member ID. */
+  /** Returns a member's leadership preference, where higher is better. Defaults to the member ID. */
   readonly preference?: (id: number) => number
-  /** Makes way for a caught-up member that is preferred. */
+  /** If true, the leader transfers leadership to a caught-up member with a higher preference. */
   readonly preferHighest?: boolean
   /**
-   * Somebody asked for this member to lead: it makes way for nobody before the next election or change of
-   * members.
+   * Returns true if this member leads by request. It then ignores preferences until the next election or
+   * membership change.
    */
   readonly staysPut?: () => boolean
   /**
-   * The cluster's behaviour level, as applied: members that do not support it are strangers. Default: none.
+   * Returns the applied cluster version. Members that do not support it are ignored. By default there is no
+   * such check.
    */
   readonly level?: () => number
   readonly onLeading?: (leads: boolean) => void
-  /** The lease was given up, and another one is about to be asked to lead: front ends must know before. */
+  /**
+   * Called when the lease is given up for a leadership transfer. Front ends must stop serving before the
+   * transfer starts.
+   */
   readonly onYield?: () => void
-  /** After each applied change of the configuration (`entry`), or a snapshot (null). */
+  /** Called after a configuration change is applied. `entry` is null if it came from a snapshot. */
   readonly onConfState?: (confState: ConfState, entry: Entry | null) => void
 }

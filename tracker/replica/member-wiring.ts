@@ -1,6 +1,5 @@
-// The parts of a member, made and connected. What they ask of each other goes straight; what only the member
-// knows (its time, its status, the joint configuration) they ask through its hooks. Refuses: to run anything;
-// member.ts does.
+// Creates and connects a member's components. They call each other directly, and use hooks for state that the
+// member owns: the time, the Raft status and the joint configuration. member.ts runs them.
 
 import type { ConfState, Entry, Status } from '@skep/raft'
 import { Forward } from './batches/forward.ts'
@@ -13,42 +12,43 @@ import { leaseMs } from './leadership/lease.ts'
 import { Leases } from './leadership/leases.ts'
 import { ReadyVotes } from './leadership/ready-votes.ts'
 import type { MemberOptions } from './member-options.ts'
-import { unmade } from './membership/lives.ts'
-import { Moves } from './moves.ts'
+import { foreignBatchMessage } from './membership/lives.ts'
+import { LeadershipTransfers } from './moves.ts'
 import { Outgoing } from './outgoing.ts'
 import type { Peers } from './peers.ts'
 import { Replica } from './replica.ts'
 import { Stall } from './stall.ts'
 import { NOTICE_REFUSED } from './transport/frame-body.ts'
 
-/** Ticks of a keepalive; an election takes `missed` times as many. */
+/** Ticks per keepalive interval. The election timeout is `missed` times this. */
 export const KEEPALIVE_TICKS = 10
 /**
- * Ticks between heartbeats. A follower's lease is counted from a time that went to the leader and back, less
- * the age of the leader's own: three heartbeats in all, which must fit into a lease with room for lost ones.
+ * Ticks between heartbeats. A follower's lease starts at a timestamp that made a round trip to the leader,
+ * minus the age of the leader's lease. That takes up to three heartbeats, which must fit in a lease with room
+ * for lost ones.
  */
 const HEARTBEAT_TICKS = 2
 
-/** What the parts ask of the member, never before all of them stand. */
+/** Access from the components to the member. Hooks are not called until wiring is complete. */
 export type Hooks = {
   readonly events: Timeline
   readonly peers: Peers
-  /** The time that everybody is told now. */
+  /** Returns the time of the current step. */
   readonly now: () => number
-  /** Of the core, as the member has looked at it last. */
+  /** Returns the Raft status as last read by the member. */
   readonly status: () => Status
-  /** Does this member's version know too little for the cluster? */
+  /** Returns true if member `id` does not support the cluster version. */
   readonly tooOld: (id: number) => boolean
   readonly joint: () => JointEnd
   readonly others: () => readonly number[]
   readonly yields: () => void
-  /** This life is not to go on. */
-  readonly refuse: (sentence: string) => void
+  /** Stops this incarnation, with a reason. */
+  readonly refuse: (reason: string) => void
   readonly leads: (leads: boolean, nowMs: number) => void
   readonly configured: (confState: ConfState, entry: Entry | null) => void
 }
 
-export type Wired<T> = {
+export type MemberComponents<T> = {
   readonly linger: Linger
   readonly leases: Leases
   readonly votes: ReadyVotes
@@ -57,16 +57,16 @@ export type Wired<T> = {
   readonly leading: Leading<T>
   readonly replica: Replica
   readonly candidacy: Candidacy
-  readonly moves: Moves
+  readonly moves: LeadershipTransfers
   readonly stall: Stall<T>
 }
 
-/** Everybody who votes, of both configurations while one is left for the other. */
+/** Returns all voters, including the outgoing ones of a joint configuration. */
 export const votersOf = ({ voters, votersOutgoing }: ConfState): number[] => [
   ...new Set([...voters, ...votersOutgoing]),
 ]
 
-export function wire<T>(options: MemberOptions<T>, nowMs: number, hooks: Hooks): Wired<T> {
+export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: Hooks): MemberComponents<T> {
   const { id, incarnation, feed, transport, group, keepaliveMs } = options
   const { events, tooOld } = hooks
   const preference = options.preference ?? ((member: number) => member)
@@ -95,13 +95,14 @@ export function wire<T>(options: MemberOptions<T>, nowMs: number, hooks: Hooks):
     transport.sendBatch(group, to, incarnation, number, section)
   const forward = new Forward({
     ...{ id, incarnation, feed, linger, send: sendBatch, againMs: keepaliveMs },
-    strange: (its, number) => hooks.refuse(unmade(its, number)),
+    strange: (batchIncarnation, number) => hooks.refuse(foreignBatchMessage(batchIncarnation, number)),
   })
   const leading: Leading<T> = new Leading({
     ...{ id, incarnation, feed, linger, forward },
     held: () => hooks.joint().underWay !== null,
     uncommitted: () => replica.status.commit < replica.status.lastIndex,
-    notice: (to, its, number) => transport.sendNotice(group, to, its, number, NOTICE_REFUSED),
+    notice: (to, batchIncarnation, number) =>
+      transport.sendNotice(group, to, batchIncarnation, number, NOTICE_REFUSED),
     onLeading: hooks.leads,
     term: () => replica.status.term,
   })
@@ -117,7 +118,7 @@ export function wire<T>(options: MemberOptions<T>, nowMs: number, hooks: Hooks):
   )
   const quiet = options.fresh || replica.alone
   const candidacy = new Candidacy({ id, tickMs, electionTicks, preference, quiet }, nowMs)
-  const moves = new Moves({
+  const moves = new LeadershipTransfers({
     ...{ id, keepaliveMs, timeoutMs: candidacy.election.timeoutMs, preference },
     preferHighest: options.preferHighest ?? false,
     staysPut: options.staysPut ?? (() => false),

@@ -1,4 +1,4 @@
-// Stories of a few members: who leads, whose changes get where, and what nobody may lose or answer.
+// Scenario tests for small clusters: elections, leases, batch forwarding, failures and membership changes.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,11 +8,11 @@ import { NOTICE, RAFT } from './transport/frame.ts'
 const THREE = [11, 12, 13]
 const FIVE = [11, 12, 13, 14, 15]
 
-const led = async (c: Cluster): Promise<void> => {
+const waitForLeader = async (c: Cluster): Promise<void> => {
   assert.ok(await c.until(() => c.leader !== null, 5000), 'nobody leads')
 }
-/** Everyone can answer. */
-const served = async (c: Cluster): Promise<void> => {
+/** Runs until every live member holds a lease. */
+const waitForLeases = async (c: Cluster): Promise<void> => {
   const all = (): boolean => c.living.every((l) => l.member.mayAnswer(l.now))
   assert.ok(await c.until(all, 10_000), 'not everyone may answer')
 }
@@ -23,9 +23,9 @@ const traffic = async (c: Cluster, rounds: number, everyMs = 3): Promise<void> =
   }
 }
 
-test('three members elect the highest, and all of them answer their own clients', async () => {
+test('three members elect the highest ID, and each serves its own clients', async () => {
   const c = await Cluster.of(THREE)
-  await led(c)
+  await waitForLeader(c)
   assert.equal(c.leader!.id, 13)
   await traffic(c, 30)
   await c.run(1000)
@@ -33,18 +33,18 @@ test('three members elect the highest, and all of them answer their own clients'
   c.agree()
 })
 
-test('an idle cluster keeps its leases: reads are answered everywhere without a gap', async () => {
+test('all members of an idle cluster hold a lease without interruption', async () => {
   const c = await Cluster.of(FIVE)
-  await served(c)
+  await waitForLeases(c)
   const gap = await c.until(() => c.living.some((l) => !l.member.mayAnswer(l.now)), 15_000)
   assert.equal(gap, false, `at ${c.nowMs}`)
-  // Time passes in the log, too.
+  // The cluster time advances too.
   assert.ok(c.leader!.ledger.timeMs > 13_000)
 })
 
-test('several members’ batches share entries, and commit notices ride on appends', async () => {
+test('batches of several members share entries, and commit notifications are piggybacked on appends', async () => {
   const c = await Cluster.of(THREE)
-  await served(c)
+  await waitForLeases(c)
   const before = c.leader!.member.replica.status.lastIndex
   await traffic(c, 60, 1)
   await c.run(100)
@@ -54,26 +54,26 @@ test('several members’ batches share entries, and commit notices ride on appen
   assert.ok(c.leader!.member.commitNotices > 20, `${c.leader!.member.commitNotices}`)
 })
 
-test('under load an entry waits for the one before it, unless a round takes long', async () => {
-  const mostUncommitted = async (delayMs: number): Promise<number> => {
+test('under load an entry waits for the previous commit, unless the round trip is slow', async () => {
+  const maxUncommitted = async (delayMs: number): Promise<number> => {
     const c = await Cluster.of(THREE, { delayMs })
-    await served(c)
-    let most = 0
+    await waitForLeases(c)
+    let max = 0
     for (let i = 0; i < 200; i++) {
       await traffic(c, 1)
       const { lastIndex, commit } = c.leader!.member.replica.status
-      most = Math.max(most, lastIndex - commit)
+      max = Math.max(max, lastIndex - commit)
     }
-    return most
+    return max
   }
-  assert.equal(await mostUncommitted(5), 1)
-  assert.ok((await mostUncommitted(150)) > 1)
+  assert.equal(await maxUncommitted(5), 1)
+  assert.ok((await maxUncommitted(150)) > 1)
 })
 
-test('the leader is killed after any number of frames: nothing answered is lost, nothing waits for ever', async () => {
+test('killing the leader after any number of frames loses no acknowledged change and leaves none waiting', async () => {
   for (let frames = 1; frames < 40; frames += 3) {
     const c = await Cluster.of(THREE, { seed: frames })
-    await served(c)
+    await waitForLeases(c)
     const leader = c.leader!
     for (const id of THREE) for (let i = 0; i < 3; i++) c.ask(id)
     let left = frames
@@ -85,8 +85,8 @@ test('the leader is killed after any number of frames: nothing answered is lost,
     if (leader.alive) c.kill(leader.id)
     c.onFrame = () => true
     const killedMs = c.nowMs
-    await led(c)
-    // 2 s of silence, the margin, the vote.
+    await waitForLeader(c)
+    // The 2 s election timeout, plus the margin and the vote.
     assert.ok(c.nowMs - killedMs < 2500, `silence of ${c.nowMs - killedMs} ms after ${frames} frames`)
     for (const l of c.living) c.ask(l.id)
     await c.run(100)
@@ -98,7 +98,7 @@ test('the leader is killed after any number of frames: nothing answered is lost,
   }
 })
 
-test('frames lost, twice and out of order: each change is decided once, and all tables are equal', async () => {
+test('with lost, duplicated and reordered frames, each change is resolved once and all tables agree', async () => {
   for (let seed = 1; seed <= 4; seed++) {
     const c = await Cluster.of(seed % 2 === 0 ? THREE : FIVE, { seed, loss: 0.1, twice: 0.1, delayMs: 30 })
     await c.until(() => c.leader !== null, 60_000)
@@ -120,10 +120,10 @@ test('frames lost, twice and out of order: each change is decided once, and all 
   }
 })
 
-test('a leader that is cut off stops answering before another one leads', async () => {
+test('a partitioned leader stops serving before another leader is elected', async () => {
   for (let seed = 1; seed <= 6; seed++) {
     const c = await Cluster.of(FIVE, { seed })
-    await served(c)
+    await waitForLeases(c)
     const old = c.leader!
     const others = FIVE.filter((id) => id !== old.id)
     c.part([old.id], others)
@@ -136,7 +136,7 @@ test('a leader that is cut off stops answering before another one leads', async 
     assert.ok(taken)
     assert.ok(endedMs > 0 && endedMs < c.nowMs, 'its lease ended before')
     assert.ok(endedMs - cutMs < 1900)
-    // Its clients wait and hear nothing; the others' are answered.
+    // The old leader's clients wait, while the other members' clients are served.
     const there = c.ask(old.id)
     const here = c.ask(others[0]!)
     await c.run(1000)
@@ -149,9 +149,9 @@ test('a leader that is cut off stops answering before another one leads', async 
   }
 })
 
-test('a follower that is cut off stops answering, and a change there is unknown after the time to park', async () => {
+test('a partitioned follower stops serving, and its change times out as unknown', async () => {
   const c = await Cluster.of(THREE)
-  await served(c)
+  await waitForLeases(c)
   c.part([11], [12, 13])
   const value = c.ask(11)
   await c.until(() => !c.lives.get(11)!.member.mayAnswer(c.lives.get(11)!.now), 5000)
@@ -166,13 +166,13 @@ test('a follower that is cut off stops answering, and a change there is unknown 
   c.agree()
 })
 
-test('one-way cuts and a paused leader: never two leases, and it goes on', async () => {
+test('a one-way partition or a paused leader never causes two leases, and the cluster recovers', async () => {
   for (let seed = 1; seed <= 4; seed++) {
     const c = await Cluster.of(THREE, { seed })
-    await served(c)
+    await waitForLeases(c)
     const old = c.leader!
     if (seed % 2 === 0) {
-      // It hears everyone, and nobody hears it.
+      // The leader receives frames, but its own are dropped.
       c.onFrame = (f) => f.from !== old.id
     } else old.paused = true
     assert.ok(await c.until(() => c.leader !== null && c.leader !== old, 10_000))
@@ -188,19 +188,19 @@ test('one-way cuts and a paused leader: never two leases, and it goes on', async
   }
 })
 
-test('a restarted voter neither votes nor stands for one election timeout', async () => {
+test('a restarted voter neither votes nor campaigns for one election timeout', async () => {
   const c = await Cluster.of(THREE)
-  await served(c)
+  await waitForLeases(c)
   const old = c.leader!
-  // 12 hears nothing of the leader and stands again and again; 11 hears it, so it does not vote for 12, whose
-  // log is as long as anybody's.
+  // 12 is cut off from the leader and campaigns repeatedly with an up-to-date log. 11 still hears the leader,
+  // so it does not vote for 12.
   await c.run(500)
   old.member.leading.holding = true
   c.part([old.id], [12])
   await c.run(4000)
   assert.equal(c.leader, old)
-  // Now 11 forgets, and cannot hear the leader either. What it promised holds: the leader's lease rests on
-  // it.
+  // Now 11 restarts and is cut off from the leader too. It must still withhold its vote, because the leader's
+  // lease depends on it.
   c.part([old.id], [11])
   c.kill(11)
   await c.restart(11)
@@ -211,10 +211,10 @@ test('a restarted voter neither votes nor stands for one election timeout', asyn
   assert.ok(c.lives.get(11)!.member.unheard > 0)
 })
 
-test('leadership moves on request: nothing is lost, nothing refused, and hardly anybody waits', async () => {
+test('a requested leadership transfer loses and rejects nothing, and delays changes by less than 50 ms', async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const c = await Cluster.of(THREE, { seed })
-    await served(c)
+    await waitForLeases(c)
     await traffic(c, 10)
     const moved = c.leader!.member.transfer(11, c.leader!.now)
     let done: string | null = null
@@ -230,9 +230,9 @@ test('leadership moves on request: nothing is lost, nothing refused, and hardly 
   }
 })
 
-test('a move that fails says why, and the leader goes on', async () => {
+test('a failed leadership transfer reports the reason, and the leader continues', async () => {
   const c = await Cluster.of(THREE)
-  await served(c)
+  await waitForLeases(c)
   const leader = c.leader!
   const unknown = leader.member.transfer(99, leader.now)
   await c.run(10)
@@ -250,8 +250,8 @@ test('a move that fails says why, and the leader goes on', async () => {
   assert.equal(await c.lives.get(12)!.member.transfer(0, 0), 'this member does not lead')
 })
 
-test('a move that somebody asked for holds until members change or another is elected; only then the preferred one leads', async () => {
-  // What each member has heard: out of which term leadership was moved on request, and to whom.
+test('a requested transfer overrides the leadership preference until the membership changes', async () => {
+  // The term and target of the last requested transfer.
   const asked = { term: 0, to: 0 }
   const c = await Cluster.of(THREE, {
     options: {
@@ -259,7 +259,7 @@ test('a move that somebody asked for holds until members change or another is el
       staysPut: () => c.leader?.id === asked.to && c.leader.member.term > asked.term,
     },
   })
-  await served(c)
+  await waitForLeases(c)
   assert.ok(await c.until(() => c.leader?.id === 13), 'the highest leads by itself')
   const leader = c.leader!
   Object.assign(asked, { term: leader.member.term, to: 11 })
@@ -268,16 +268,16 @@ test('a move that somebody asked for holds until members change or another is el
   assert.equal(await moved, '')
   await c.run(15_000)
   assert.equal(c.leader!.id, 11)
-  // The same again changes nothing of the members, but it is a change of members.
+  // Adding an existing voter has no effect, but counts as a membership change.
   const steps = [{ type: 'add-voter' as const, id: 12 }]
   const changed = c.leader!.member.proposeConfChange({ steps, transition: 'auto', context: new Uint8Array() })
   assert.ok(await c.until(() => c.leader?.id === 13))
   assert.equal(await changed, 'committed')
 })
 
-test('TimeoutNow is lost: it is asked again', async () => {
+test('a lost TimeoutNow is resent', async () => {
   const c = await Cluster.of(THREE)
-  await served(c)
+  await waitForLeases(c)
   let lost = 0
   c.onFrame = (f) => {
     const asks = f.kind === RAFT && f.body[0] === 8 && f.body[1] === 14
@@ -291,9 +291,9 @@ test('TimeoutNow is lost: it is asked again', async () => {
   assert.equal(c.leader!.id, 12)
 })
 
-test('who was asked to take over dies: the lease of the term is gone, so another one takes over', async () => {
+test("if the transfer target dies, another member takes over because this term's lease was given up", async () => {
   const c = await Cluster.of(THREE)
-  await served(c)
+  await waitForLeases(c)
   const old = c.leader!
   c.onFrame = (f) => {
     if (f.kind === RAFT && f.body[1] === 14 && f.to === 12) {
@@ -305,7 +305,7 @@ test('who was asked to take over dies: the lease of the term is gone, so another
   const moved = old.member.transfer(12, old.now)
   await c.run(20)
   assert.equal(c.leader, null)
-  await led(c)
+  await waitForLeader(c)
   assert.match(await moved, /did not take over/)
   assert.equal(c.leader!.id, 11)
   await traffic(c, 3)
@@ -313,9 +313,9 @@ test('who was asked to take over dies: the lease of the term is gone, so another
   c.agree()
 })
 
-test('a leader whose disk fails hands over at once, and its clients hear what became of their changes', async () => {
+test("a leader with a failing disk transfers leadership at once and reports its clients' outcomes", async () => {
   const c = await Cluster.of(THREE)
-  await served(c)
+  await waitForLeases(c)
   await traffic(c, 5)
   const old = c.leader!
   old.disk.fault = 'full'
@@ -338,9 +338,9 @@ test('a leader whose disk fails hands over at once, and its clients hear what be
   c.agree()
 })
 
-test('a majority cannot store: changes are refused everywhere with a word, reads go on, and it heals', async () => {
+test('if a majority cannot write, all members reject changes and keep serving reads until the disks recover', async () => {
   const c = await Cluster.of(THREE)
-  await served(c)
+  await waitForLeases(c)
   await traffic(c, 3)
   for (const id of [11, 12]) c.lives.get(id)!.disk.fault = 'full'
   for (const id of THREE) c.ask(id)
@@ -366,11 +366,11 @@ test('a majority cannot store: changes are refused everywhere with a word, reads
   c.agree()
 })
 
-test('refusals lost and repeated: a refused change is never applied', async () => {
+test('a rejected change is never applied when rejections are lost or duplicated', async () => {
   for (let seed = 1; seed <= 6; seed++) {
     const c = await Cluster.of(THREE, { seed, twice: 0.3, delayMs: 20 })
-    await served(c)
-    // The leader and one more cannot be reached by notices for a while.
+    await waitForLeases(c)
+    // Drop all rejection notices for a while.
     let drop = true
     c.onFrame = (f) => f.kind !== NOTICE || !drop
     const failing = THREE.filter((id) => id !== c.leader!.id)[0]!
@@ -390,9 +390,9 @@ test('refusals lost and repeated: a refused change is never applied', async () =
   }
 })
 
-test('relaxed: answered before the commit, and told once', async () => {
+test('with relaxed consistency, a change is acknowledged once, before the commit', async () => {
   const c = await Cluster.of(THREE)
-  await served(c)
+  await waitForLeases(c)
   for (const l of c.living) l.clients.relaxed = true
   c.part([13], [11, 12])
   const value = c.ask(13)
@@ -403,9 +403,9 @@ test('relaxed: answered before the commit, and told once', async () => {
   c.agree()
 })
 
-test('a newcomer gets a snapshot, learns, is promoted, and an old voter is removed', async () => {
+test('a new member gets a snapshot, serves as a learner, and replaces a voter', async () => {
   const c = await Cluster.of(THREE)
-  await served(c)
+  await waitForLeases(c)
   await traffic(c, 20)
   const learner = await c.newcomer(20)
   const leader = c.leader!
@@ -435,9 +435,9 @@ test('a newcomer gets a snapshot, learns, is promoted, and an old voter is remov
   c.agree()
 })
 
-test('a laggard beyond the log gets a snapshot, and hears that its own batches are in it', async () => {
+test('a follower behind the compacted log gets a snapshot and resolves its own batches from it', async () => {
   const c = await Cluster.of(THREE, { options: { snapshotLogBytes: 4000 } })
-  await served(c)
+  await waitForLeases(c)
   const value = c.ask(11)
   await c.run(3.2)
   c.part([11], [12, 13])
@@ -447,9 +447,9 @@ test('a laggard beyond the log gets a snapshot, and hears that its own batches a
   }
   c.part([11], [12, 13], false)
   await c.run(6000)
-  const life = c.lives.get(11)!
-  assert.ok(life.member.events.after(0).some((e) => e.kind === 'snapshot installed'))
+  const node = c.lives.get(11)!
+  assert.ok(node.member.events.after(0).some((e) => e.kind === 'snapshot installed'))
   assert.equal(c.asked.get(value)!.outcome, 'applied')
-  assert.ok(life.member.mayAnswer(life.now))
+  assert.ok(node.member.mayAnswer(node.now))
   c.agree()
 })

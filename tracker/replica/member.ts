@@ -1,6 +1,6 @@
-// One member of a group: the loop around Raft, who leads, whose batches go where, and until when answers may
-// be given. Driven from outside by `turn`, `receive` and time; the simulator drives exactly this. Refuses:
-// sockets, timers, clocks, chance; to know what it replicates; to decide who is to be a member.
+// One member of a Raft group. Combines the Raft loop with elections, batch forwarding and leases. It has no
+// sockets, timers, clock or randomness: callers drive it with `turn` and `receive` and pass in the time, so
+// the simulator runs exactly this code. The state machine and membership decisions are supplied from outside.
 
 import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
@@ -16,10 +16,10 @@ import type { Leases } from './leadership/leases.ts'
 import type { ReadyVotes } from './leadership/ready-votes.ts'
 import type { SnapshotRecord } from './log/log.ts'
 import type { MemberOptions } from './member-options.ts'
-import { votersOf, wire } from './member-wiring.ts'
+import { votersOf, wireMember } from './member-wiring.ts'
 import { idsOf } from './membership/directory.ts'
-import { forgotten, LifeRefused } from './membership/lives.ts'
-import type { Moves } from './moves.ts'
+import { checkHeartbeatCommit, IncarnationRejected } from './membership/lives.ts'
+import type { LeadershipTransfers } from './moves.ts'
 import { EMPTY_APPEND_BYTES, type Outgoing } from './outgoing.ts'
 import { Peers } from './peers.ts'
 import type { Replica } from './replica.ts'
@@ -34,15 +34,15 @@ export class Member<T> {
   private readonly outgoing: Outgoing
   private readonly candidacy: Candidacy
   private status: Status
-  /** The time that the core and everybody else is told now. */
+  /** Time of the current step, shared by all components. */
   private nowMs: number
-  /** Entries came since the last turn: an answer is about to leave for the leader. */
+  /** True if entries arrived since the last turn, so an acknowledgement is about to be sent to the leader. */
   private appended = false
-  /** When the last turn began. */
+  /** Start time of the last turn. */
   private beganMs = 0
   private readonly linger: Linger
   private joint: JointEnd
-  private readonly moves: Moves
+  private readonly moves: LeadershipTransfers
   private readonly stall: Stall<T>
   readonly leases: Leases
   readonly forward: Forward<T>
@@ -50,25 +50,25 @@ export class Member<T> {
   readonly peers = new Peers()
   readonly events = new Timeline()
   readonly replica: Replica
-  /** Everybody in the configuration, this member included. */
+  /** All members of the configuration, including this one. */
   private members: ReadonlySet<number>
-  /** This member is in no configuration any more. */
+  /** True once this member has been removed from the cluster. */
   removed = false
   private readonly tooOld = (id: number): boolean => this.peers.tooOld(id, this.o.level?.() ?? 0)
   badMessages = 0
-  /** Why the cluster does not want this life; '' while it does. */
-  private unwanted = ''
+  /** The reason why the cluster rejects this incarnation, or ''. */
+  private rejectedBecause = ''
 
-  /** The log is open and the machine restored to its snapshot. */
+  /** The log must be open and the state machine restored from its snapshot. */
   constructor(options: MemberOptions<T>, nowMs: number) {
     this.o = options
     this.nowMs = nowMs
-    const wired = wire(options, nowMs, {
+    const wired = wireMember(options, nowMs, {
       ...{ events: this.events, peers: this.peers, tooOld: this.tooOld },
       ...{ now: () => this.nowMs, status: () => this.status },
       joint: () => this.joint,
       others: () => this.others,
-      ...{ yields: () => this.yields(), refuse: (sentence) => this.refuse(sentence) },
+      ...{ yields: () => this.yields(), refuse: (reason) => this.refuse(reason) },
       leads: (leads, ms) => this.leads(leads, ms),
       configured: (confState, entry) => this.configured(confState, entry),
     })
@@ -89,7 +89,7 @@ export class Member<T> {
     this.events.add(nowMs, 'started', this.status.term, options.id)
   }
 
-  /** Everybody else, learners too. */
+  /** IDs of all other members, including learners. */
   get others(): number[] {
     return [...this.members].filter((id) => id !== this.o.id)
   }
@@ -98,7 +98,9 @@ export class Member<T> {
     return this.candidacy.campaigns
   }
 
-  /** Votes and requests to stand that came too soon after a restart. */
+  /**
+   * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
+   */
   get unheard(): number {
     return this.candidacy.unheard
   }
@@ -107,12 +109,12 @@ export class Member<T> {
     return this.status.term
   }
 
-  /** A majority cannot store: changes are refused. */
+  /** True if changes are rejected because no majority can write to disk. */
   get refusing(): boolean {
     return this.stall.refusing
   }
 
-  /** Leadership is moving on request. */
+  /** True while a leadership transfer is in progress. */
   get transferring(): boolean {
     return this.moves.moving
   }
@@ -121,41 +123,44 @@ export class Member<T> {
     return this.replica.writing
   }
 
-  /** Until when reads may be answered, milliseconds; -Infinity: not now. */
+  /** Time until which reads may be served, or -Infinity if there is no lease. */
   get leaseUntilMs(): number {
     return this.leases.untilMs
   }
 
-  /** Notices of a commit that needed no frame of their own. */
+  /** Number of commit notifications that were piggybacked on another frame. */
   get commitNotices(): number {
     return this.outgoing.joined
   }
 
-  /** May reads be answered now? */
+  /** Returns true if this member holds a lease and may serve reads. */
   mayAnswer(nowMs: number): boolean {
     return nowMs < this.leases.untilMs
   }
 
-  /** One cycle, as `Replica.turn`; then everything said in it leaves. Throws LifeRefused, too. */
+  /**
+   * Runs one iteration (see `Replica.turn`) and flushes the transport. Throws IncarnationRejected if the
+   * cluster has rejected this incarnation.
+   */
   turn(nowMs: number): ReturnType<Replica['turn']> {
-    if (this.unwanted !== '') throw new LifeRefused(this.unwanted)
+    if (this.rejectedBecause !== '') throw new IncarnationRejected(this.rejectedBecause)
     this.nowMs = nowMs
     this.replica.tick(nowMs)
-    this.regard()
+    this.refreshStatus()
     this.stall.judge(this.replica.confState, this.status.term, nowMs)
-    this.stand()
+    this.maybeCampaign()
     this.moves.turn(this.status, nowMs)
     if (!this.appended) this.forward.turn(nowMs)
     this.appended = false
     this.beganMs = nowMs
     const did = this.replica.turn(nowMs)
     this.outgoing.release(nowMs)
-    this.regard()
+    this.refreshStatus()
     this.o.transport.flush()
     return did
   }
 
-  /** The write of the last turn is on disk. */
+  /** Completes the last turn once its write is on disk. */
   finish(nowMs: number): void {
     this.nowMs = nowMs
     const installed = this.replica.installing
@@ -165,37 +170,42 @@ export class Member<T> {
       this.forward.restored()
       this.events.add(nowMs, 'snapshot installed', this.status.term, 0, String(installed.index))
     }
-    this.regard()
+    this.refreshStatus()
     this.forward.turn(nowMs, true)
     this.o.transport.flush()
   }
 
-  /** When `turn` has something to do if nothing comes in before, milliseconds. */
+  /** Returns the time at which `turn` next has work, unless input arrives first. */
   due(nowMs: number): number {
-    const standing = this.status.role === 'leader' ? Number.POSITIVE_INFINITY : this.standsAt()
-    return Math.min(this.replica.due(nowMs), this.outgoing.dueMs, this.forward.due(nowMs), standing)
+    const campaignMs = this.status.role === 'leader' ? Number.POSITIVE_INFINITY : this.campaignAt()
+    return Math.min(this.replica.due(nowMs), this.outgoing.dueMs, this.forward.due(nowMs), campaignMs)
   }
 
-  /** Changes that come now wait for a word of another member, or until `due`, in any case. */
+  /**
+   * Returns true if new changes would have to wait anyway, for a message from another member or until `due`.
+   */
   inRound(nowMs: number): boolean {
     return this.replica.leads ? nowMs < this.leading.roundEndsMs : this.forward.inRound
   }
 
-  /** A frame of another member of this group. It and its bytes are valid only during the call. */
+  /**
+   * Handles a frame from another member of this group. The frame and its bytes are valid only during the
+   * call.
+   */
   receive(frame: Frame, nowMs: number): void {
     this.nowMs = nowMs
     const { from } = frame
     this.peers.heard(frame, nowMs)
     if (this.tooOld(from)) return
-    // What it was not to have may be sent to it now.
+    // If a snapshot was withheld while the member's version was too old, make Raft offer it again.
     if (this.peers.admit(from)) this.reportSnapshot(from, false)
     if (this.votes.heard(from, frame.notReady, nowMs))
       this.events.add(nowMs, frame.notReady ? 'peer disk failed' : 'peer disk mended', this.status.term, from)
     if (frame.kind === RAFT && !this.step(frame)) return
-    this.regard()
+    this.refreshStatus()
     if (frame.kind === BATCH) {
       const batch = decodeBatch(frame.body)
-      // Of a member that was removed: a late one would make room for it again in everybody's table.
+      // Ignore batches from removed members. A late one would recreate the member's state in every table.
       if (batch === null || !this.members.has(from)) this.leading.malformed++
       else this.leading.take(frame.term, from, batch.incarnation, batch.number, batch.section)
     } else if (frame.kind === NOTICE) {
@@ -203,10 +213,10 @@ export class Member<T> {
       if (n?.verdict === NOTICE_REFUSED && from === this.status.leader)
         this.forward.refusal(frame.term, n.incarnation, flowOf(n.number), numberOf(n.number))
     }
-    this.weigh(frame)
+    this.updateFromFrame(frame)
   }
 
-  /** False: not for the core, at least not now. */
+  /** Steps a Raft message. Returns false if it was not passed to the core. */
   private step(frame: Frame): boolean {
     const type = raftType(frame.body)
     const { nowMs } = this
@@ -215,8 +225,8 @@ export class Member<T> {
       this.o.snapshots?.arrived(frame.from, frame.body)
       return false
     }
-    if (type === MSG_HEARTBEAT) this.refuse(forgotten(frame.body, this.status))
-    if (this.unwanted !== '') return false
+    if (type === MSG_HEARTBEAT) this.refuse(checkHeartbeatCommit(frame.body, this.status))
+    if (this.rejectedBecause !== '') return false
     if (type === MSG_APP && frame.body.length >= EMPTY_APPEND_BYTES) this.appended = true
     const stepped = this.replica.step(frame.body, nowMs)
     if (!stepped.ok && stepped.code !== 'step-peer-not-found') this.badMessages++
@@ -225,28 +235,28 @@ export class Member<T> {
     return true
   }
 
-  /** The cluster does not want this life: `turn` throws. '' changes nothing. */
-  refuse(sentence: string): void {
-    this.unwanted ||= sentence
+  /** Marks this incarnation as rejected, so that `turn` throws. '' has no effect. */
+  refuse(reason: string): void {
+    this.rejectedBecause ||= reason
   }
 
-  /** What the frame proves, once its message was stepped. */
-  private weigh(frame: Frame): void {
+  /** Updates the lease and the election timer from a frame whose message has been stepped. */
+  private updateFromFrame(frame: Frame): void {
     if (this.leases.stepped(frame, this.status, this.replica.applied))
       this.candidacy.election.heard(this.nowMs)
-    this.lease()
+    this.renewLease()
   }
 
-  /** Fills in what this member says of itself in a frame to `to`. */
+  /** Fills in this member's header fields of a frame to `to`. */
   stamp(to: number, stamp: Stamp): void {
     stamp.notReady = this.stall.failing
     this.leases.stamp(to, stamp, this.status, this.nowMs)
   }
 
-  private lease(): void {
+  private renewLease(): void {
     const { replica, moves, removed, status, nowMs } = this
     const { applied, leads, confState } = replica
-    const answers = replica.installing === null && !removed && this.unwanted === ''
+    const answers = replica.installing === null && !removed && this.rejectedBecause === ''
     this.leases.renew({
       status,
       nowMs,
@@ -258,8 +268,8 @@ export class Member<T> {
     })
   }
 
-  /** Looks at what the core says of itself, and draws the consequences. */
-  private regard(): void {
+  /** Reads the core's status and reacts to changes of term, role and leader. */
+  private refreshStatus(): void {
     const { replica, nowMs } = this
     const was = this.status
     replica.look(nowMs)
@@ -270,11 +280,12 @@ export class Member<T> {
       this.moves.yielded = false
     }
     if (status.role === 'leader') this.candidacy.election.heard(nowMs)
-    if (status.leader !== was.leader || status.term !== was.term || status.role !== was.role) this.follow(was)
-    this.lease()
+    if (status.leader !== was.leader || status.term !== was.term || status.role !== was.role)
+      this.onLeaderChange(was)
+    this.renewLease()
   }
 
-  private follow(was: Status): void {
+  private onLeaderChange(was: Status): void {
     const { status, nowMs, events, peers } = this
     if (status.leader !== was.leader) {
       if (status.leader === 0)
@@ -291,64 +302,69 @@ export class Member<T> {
     this.o.onLeading?.(leads)
   }
 
-  private standsAt(): number {
+  private campaignAt(): number {
     if (this.stall.failing || this.removed || this.replica.installing !== null)
       return Number.POSITIVE_INFINITY
     return this.candidacy.at(() => votersOf(this.replica.confState), this.nowMs)
   }
 
-  private stand(): void {
-    if (this.status.role === 'leader' || this.nowMs < this.standsAt()) return
+  private maybeCampaign(): void {
+    if (this.status.role === 'leader' || this.nowMs < this.campaignAt()) return
     if (this.candidacy.stands(this.nowMs))
       this.events.add(this.nowMs, 'campaign', this.status.term, this.o.id)
     this.replica.campaign()
-    this.regard()
+    this.refreshStatus()
   }
 
-  /** Somebody is about to be asked to take over: TimeoutNow leaves. */
+  /** Gives up the lease, because TimeoutNow is about to be sent. */
   private yields(): void {
     this.moves.yielded = true
-    this.lease()
+    this.renewLease()
   }
 
-  /** Leadership moves to `to` (0: whom it suits best). Resolves with '' or with why it did not. */
+  /**
+   * Transfers leadership to `to`, or to the best candidate if `to` is 0. Resolves with '' on success,
+   * otherwise with the reason.
+   */
   transfer(to: number, nowMs: number): Promise<string> {
     return this.moves.transfer(to, nowMs)
   }
 
-  /** The write of the last turn has failed and the log is not mended: to be called every now and then. */
+  /** Must be called periodically while the log has failed and not yet recovered. */
   stalled(nowMs: number): void {
     this.nowMs = nowMs
     this.stall.begin(this.status.term, nowMs, this.o.log.failed?.message ?? '')
     this.stall.judge(this.replica.confState, this.status.term, nowMs)
-    this.regard()
+    this.refreshStatus()
     this.stall.turn(this.status, nowMs)
   }
 
-  /** The log is mended, and the write that failed is done: `finish` follows. */
+  /** Called when the log has recovered and the failed write is complete. `finish` follows. */
   mended(nowMs: number): void {
     this.nowMs = nowMs
     this.stall.end(this.status.term, nowMs)
   }
 
-  /** Changes that wait for too long are unknown. Every now and then. */
+  /** Reports timed-out changes as unknown. Must be called periodically. */
   abandonLate(nowMs: number): void {
     this.forward.abandon(nowMs - this.o.parkForMs)
   }
 
-  /** Batches to this member arrive from now on; what was sent before may not have. */
+  /**
+   * Called when the connection to `member` is established. Earlier batches may have been lost and are resent.
+   */
   connected(member: number): void {
     if (member === this.status.leader) this.forward.again()
   }
 
-  /** The member has started anew. */
+  /** Called when `member` has restarted. */
   peerStarted(member: number): void {
     this.leases.forget(member)
   }
 
   /**
-   * A MsgSnap whose snapshot is here, complete and synced, as `record`. Null: the log has all of it already;
-   * the message tells the leader so.
+   * Steps a MsgSnap whose snapshot is complete and synced as `record`. `record` is null if the log already
+   * covers the snapshot; stepping the message then tells the leader so.
    */
   stepSnapshot(message: Uint8Array, record: SnapshotRecord | null, nowMs: number): void {
     this.nowMs = nowMs
@@ -357,7 +373,7 @@ export class Member<T> {
     const stepped =
       record === null ? replica.step(message, nowMs) : replica.stepSnapshot(message, record, nowMs)
     if (!stepped.ok) this.badMessages++
-    this.regard()
+    this.refreshStatus()
     if (term === this.status.term) this.candidacy.election.heard(nowMs)
   }
 
@@ -365,7 +381,7 @@ export class Member<T> {
     this.replica.reportSnapshot(to, ok)
   }
 
-  /** One entry that is not a batch, as `Replica.propose`. */
+  /** Proposes a standalone entry (see `Replica.propose`). */
   async propose(data: Uint8Array): Promise<Outcome> {
     await this.joint.underWay
     return this.replica.propose(data)
@@ -390,11 +406,11 @@ export class Member<T> {
     this.o.onConfState?.(confState, entry)
   }
 
-  /** This member was removed for good, as the log or another member says. */
+  /** Marks this member as permanently removed, as reported by the log or by another member. */
   leave(nowMs: number): void {
     if (this.removed) return
     this.removed = true
     this.events.add(nowMs, 'removed', this.status.term, this.o.id)
-    this.lease()
+    this.renewLease()
   }
 }

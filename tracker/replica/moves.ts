@@ -1,73 +1,82 @@
-// Planned moves of leadership by the member that leads: on request, for a preferred member, or because
-// somebody was asked to take over in this term and this member's lease is gone with it. Refuses: to move to
-// whom could not carry it: who does not answer, is far behind, or has a disk that takes nothing.
+// Runs the leader's planned leadership transfers: on request, to a preferred member, or because an earlier
+// TimeoutNow in this term has ended the lease. An automatically chosen target must be active, nearly caught
+// up and able to write to disk.
 
 import type { Status } from '@skep/raft'
 import type { Timeline } from './events.ts'
-import { Handover, successor } from './leadership/handover.ts'
+import { LeadershipTransfer, successor } from './leadership/handover.ts'
 import type { ReadyVotes } from './leadership/ready-votes.ts'
 import type { Outgoing } from './outgoing.ts'
 import type { Replica } from './replica.ts'
 
-/** Entries that a successor may be behind when it is chosen. */
-const SUCCESSOR_LAG = 10_000
-/** Keepalives that a leader waits before it makes way for the preferred one. */
-const PREFERRED_AFTER = 10
+/** Maximum lag, in entries, of an automatically chosen target. */
+const MAX_SUCCESSOR_LAG = 10_000
+/** Number of keepalive intervals that a leader waits before transferring to the preferred member. */
+const PREFERENCE_DELAY_KEEPALIVES = 10
 
-export type MovesOptions = {
+export type LeadershipTransfersOptions = {
   readonly id: number
   readonly keepaliveMs: number
-  /** How long a target may take to catch up, milliseconds. */
+  /** How long a target may take to catch up. */
   readonly timeoutMs: number
   readonly preference: (id: number) => number
   readonly preferHighest: boolean
-  /** As in MemberOptions. */
+  /** See MemberOptions. */
   readonly staysPut: () => boolean
   readonly replica: Replica
   readonly votes: ReadyVotes
   readonly events: Timeline
   readonly outgoing: Outgoing
-  /** New proposals are held back, or taken again. */
+  /** Pauses or resumes new proposals. */
   readonly hold: (holding: boolean) => void
 }
 
-export class Moves {
-  private readonly o: MovesOptions
-  private move: { readonly handover: Handover; readonly done: (why: string) => void } | null = null
-  private askedMs = 0
-  private waySinceMs = Number.POSITIVE_INFINITY
-  /** That somebody asked for this member to lead: counts still, and was heard. */
-  private askable = false
-  private stays = false
-  /** TimeoutNow was sent in this term: somebody may be leader before any timeout. */
+export class LeadershipTransfers {
+  private readonly o: LeadershipTransfersOptions
+  private current: { readonly handover: LeadershipTransfer; readonly done: (reason: string) => void } | null =
+    null
+  private timeoutNowSentMs = 0
+  private preferenceCheckedMs = Number.POSITIVE_INFINITY
+  /**
+   * True while a request for this member to lead can still override the preference. The next field records
+   * that one was seen.
+   */
+  private requestApplies = false
+  private leadsByRequest = false
+  /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
   yielded = false
 
-  constructor(options: MovesOptions) {
+  constructor(options: LeadershipTransfersOptions) {
     this.o = options
   }
 
   get moving(): boolean {
-    return this.move !== null
+    return this.current !== null
   }
 
-  /** This member leads since `nowMs`, or no more (Infinity). */
+  /**
+   * Called with the current time when this member becomes leader, and with Infinity when it stops leading.
+   */
   leads(nowMs: number): void {
-    this.waySinceMs = nowMs
-    this.askable = true
-    this.stays = false
+    this.preferenceCheckedMs = nowMs
+    this.requestApplies = true
+    this.leadsByRequest = false
   }
 
-  /** The members have changed: what somebody asked for before counts no more. */
+  /** Called after a membership change. An earlier requested transfer no longer overrides the preference. */
   reconsider(): void {
-    this.askable = false
-    this.stays = false
+    this.requestApplies = false
+    this.leadsByRequest = false
   }
 
-  /** Leadership moves to `to` (0: whom it suits best). Resolves with '' or with why it did not. */
+  /**
+   * Transfers leadership to `to`, or to the best candidate if `to` is 0. Resolves with '' on success,
+   * otherwise with the reason.
+   */
   transfer(to: number, nowMs: number): Promise<string> {
     const { replica, votes, id } = this.o
     if (!replica.leads) return Promise.resolve('this member does not lead')
-    if (this.move !== null) return Promise.resolve('leadership is moving already')
+    if (this.current !== null) return Promise.resolve('leadership is moving already')
     const target = to === 0 ? this.successor(nowMs) : to
     if (target === 0) return Promise.resolve('no other voter answers and has caught up')
     if (target === id) return Promise.resolve('')
@@ -78,29 +87,29 @@ export class Moves {
   private begin(target: number, nowMs: number): Promise<string> {
     const { replica, events, timeoutMs } = this.o
     const { term } = replica.status
-    const handover = new Handover(target, term, nowMs + timeoutMs)
+    const handover = new LeadershipTransfer(target, term, nowMs + timeoutMs)
     this.o.hold(true)
     events.add(nowMs, 'transfer', term, target)
     return new Promise((done) => {
-      this.move = { handover, done }
+      this.current = { handover, done }
     })
   }
 
-  /** Who should lead instead of this member; 0: nobody could. */
+  /** Returns the best transfer target, or 0 if no member is eligible. */
   successor(nowMs: number): number {
     const { id, replica, votes, preference } = this.o
     const fit = (other: number): boolean => votes.isReady(other, nowMs)
-    return successor(id, replica.status.lastIndex, SUCCESSOR_LAG, replica.progress(), fit, preference)
+    return successor(id, replica.status.lastIndex, MAX_SUCCESSOR_LAG, replica.progress(), fit, preference)
   }
 
-  /** One look at what is under way. `status`: of the core, now. */
+  /** Advances the transfer in progress, or starts an automatic one. `status` is the core's current status. */
   turn(status: Status, nowMs: number): void {
-    if (this.move === null) {
-      this.handOver(nowMs)
+    if (this.current === null) {
+      this.startAutomaticTransfer(nowMs)
       return
     }
     const { replica, outgoing, events, keepaliveMs } = this.o
-    const { handover, done } = this.move
+    const { handover, done } = this.current
     const step = handover.step({
       nowMs,
       leads: status.role === 'leader',
@@ -112,37 +121,37 @@ export class Moves {
     })
     if (step.kind === 'move') {
       replica.transferLeadership(step.to)
-      this.askedMs = nowMs
+      this.timeoutNowSentMs = nowMs
     } else if (step.kind === 'wait') {
-      // The request may be lost, and Raft itself asks only once.
-      if (!this.yielded || nowMs < this.askedMs + keepaliveMs / 10) return
-      this.askedMs = nowMs
+      // Resend TimeoutNow, because it may be lost and Raft sends it only once.
+      if (!this.yielded || nowMs < this.timeoutNowSentMs + keepaliveMs / 10) return
+      this.timeoutNowSentMs = nowMs
       outgoing.askAgain()
     } else {
-      this.move = null
+      this.current = null
       this.o.hold(false)
-      const why = step.kind === 'failed' ? step.why : ''
-      if (why !== '') events.add(nowMs, 'transfer failed', status.term, handover.to, why)
-      done(why)
+      const reason = step.kind === 'failed' ? step.why : ''
+      if (reason !== '') events.add(nowMs, 'transfer failed', status.term, handover.to, reason)
+      done(reason)
     }
   }
 
-  private handOver(nowMs: number): void {
+  private startAutomaticTransfer(nowMs: number): void {
     const { replica, preference, preferHighest, id, keepaliveMs } = this.o
     if (!replica.leads) return
-    // Whoever could still stand has this configuration in its log, and no vote in it.
+    // Any earlier target has this configuration in its log and is no longer a voter, so it cannot campaign.
     if (this.yielded && replica.alone) this.yielded = false
     if (this.yielded) {
-      // Who was asked may stand yet, at any time: without a lease in this term, all that is left is to hand
-      // over.
+      // The earlier target may still campaign at any time, so this term can have no lease. The only way
+      // forward is another transfer.
       const to = this.successor(nowMs)
       if (to !== 0) void this.begin(to, nowMs)
       return
     }
-    if (!preferHighest || nowMs < this.waySinceMs + PREFERRED_AFTER * keepaliveMs) return
-    this.stays ||= this.askable && this.o.staysPut()
-    if (this.stays) return
-    this.waySinceMs = nowMs
+    if (!preferHighest || nowMs < this.preferenceCheckedMs + PREFERENCE_DELAY_KEEPALIVES * keepaliveMs) return
+    this.leadsByRequest ||= this.requestApplies && this.o.staysPut()
+    if (this.leadsByRequest) return
+    this.preferenceCheckedMs = nowMs
     const to = this.successor(nowMs)
     if (to !== 0 && preference(to) > preference(id)) void this.begin(to, nowMs)
   }

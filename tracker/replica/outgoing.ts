@@ -1,23 +1,23 @@
-// Raft messages on their way out: what only says how far the commit index is waits a moment for an append to
-// ride on, snapshots go to whoever streams them, and who is asked to take over is remembered. Refuses: to
-// hold back anything that others wait for longer than changes linger.
+// Filters outgoing Raft messages. Empty appends, which only carry the commit index, are delayed by up to the
+// linger time in case a real append replaces them. MsgSnap is handed to the snapshot sender, and the last
+// MsgTimeoutNow is kept for resending.
 
 import { MSG_APP, MSG_SNAP, MSG_TIMEOUT_NOW, MSG_VOTE_RESP, messageInfo } from '@skep/raft/message.ts'
 import type { Linger } from './batches/linger.ts'
 import { raftType } from './transport/echo.ts'
 
-/** An append without entries is shorter than this, bytes; one with them need not be taken apart to know. */
+/** An append without entries is shorter than this, so longer ones need not be parsed. */
 export const EMPTY_APPEND_BYTES = 96
 
 export type OutgoingOptions = {
   readonly send: (to: number, message: Uint8Array) => void
-  /** May `to` be sent entries now? */
+  /** Returns true if `to` may be sent entries now. */
   readonly admits: (to: number) => boolean
-  /** A MsgSnap: its bytes are copied before this returns. */
+  /** Handles a MsgSnap. Must copy the bytes before returning. */
   readonly snapshot: (to: number, message: Uint8Array) => void
-  /** A vote was given to `to`. */
+  /** Called when a vote is granted to `to`. */
   readonly voted: (to: number) => void
-  /** `to` is asked to stand at once: the lease of this term ends before the message leaves. */
+  /** Called before TimeoutNow is sent to `to`, to end this term's lease. */
   readonly yields: (to: number) => void
   readonly linger: Pick<Linger, 'ms'>
 }
@@ -26,15 +26,15 @@ export class Outgoing {
   private readonly o: OutgoingOptions
   private readonly held = new Map<number, Uint8Array>()
   private heldMs = Number.POSITIVE_INFINITY
-  private asked: { to: number; message: Uint8Array } | null = null
-  /** Commit notices that rode on an append. */
+  private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
+  /** Number of commit notifications that were merged into another append. */
   joined = 0
 
   constructor(options: OutgoingOptions) {
     this.o = options
   }
 
-  /** The bytes are a view. */
+  /** Sends or delays a message. `message` is a view that is valid only during the call. */
   post(to: number, message: Uint8Array, nowMs: number): void {
     switch (raftType(message)) {
       case MSG_APP:
@@ -44,9 +44,9 @@ export class Outgoing {
           this.heldMs = Math.min(this.heldMs, nowMs + this.o.linger.ms)
           return
         }
-        // Raft repairs what does not come.
+        // Dropping the append is safe, because Raft retransmits.
         if (!this.o.admits(to)) return
-        // Each append tells the commit index as it is now.
+        // Every append carries the current commit index, so the delayed one is redundant.
         if (this.held.delete(to)) this.joined++
         break
       case MSG_SNAP:
@@ -56,22 +56,22 @@ export class Outgoing {
         if (messageInfo(message)?.reject === false) this.o.voted(to)
         break
       case MSG_TIMEOUT_NOW:
-        this.asked = { to, message: Uint8Array.from(message) }
+        this.lastTimeoutNow = { to, message: Uint8Array.from(message) }
         this.o.yields(to)
     }
     this.o.send(to, message)
   }
 
-  /** Who was asked to take over is asked again: the request may be lost. */
+  /** Resends the last TimeoutNow, which may have been lost. */
   askAgain(): void {
-    if (this.asked !== null) this.o.send(this.asked.to, this.asked.message)
+    if (this.lastTimeoutNow !== null) this.o.send(this.lastTimeoutNow.to, this.lastTimeoutNow.message)
   }
 
-  /** Another term: nothing of the last one is worth sending. */
+  /** Discards all delayed messages. Called when the term changes. */
   forget(): void {
     this.held.clear()
     this.heldMs = Number.POSITIVE_INFINITY
-    this.asked = null
+    this.lastTimeoutNow = null
   }
 
   get dueMs(): number {

@@ -1,21 +1,21 @@
-// What is known of the other members from their frames.
-// Refuses: to judge by it who is alive; Raft does.
+// Per-member state derived from received frames: last contact, disk readiness, term and supported cluster
+// version.
 
 import type { Frame } from './transport/frame.ts'
 
-export type PeerNews = {
+export type MemberContact = {
   readonly id: number
-  /** When anything of it came last, milliseconds of our clock. */
+  /** Time of its last frame, on the local clock. */
   heardMs: number
-  /** It says that its disk takes nothing. */
+  /** True if it reports that its disk writes fail. */
   notReady: boolean
   term: number
 }
 
 export class Peers {
-  private readonly byId = new Map<number, PeerNews>()
+  private readonly byId = new Map<number, MemberContact>()
   private readonly levels = new Map<number, number>()
-  /** Members that lack a snapshot and are too old for it. */
+  /** Members from which a snapshot was withheld because their version is too old. */
   private readonly withheld = new Set<number>()
 
   heard(frame: Frame, nowMs: number): void {
@@ -31,41 +31,41 @@ export class Peers {
     known.term = term
   }
 
-  /** A member that dials says which level it supports, whether it is let in or not. */
+  /** Records the cluster version that a connecting member supports, even if it is then rejected. */
   speaks(id: number, level: number): void {
     this.levels.set(id, level)
   }
 
-  /** The highest behaviour level that a member supports; 0: not known. */
+  /** Returns the highest cluster version that a member supports, or 0 if it is unknown. */
   levelOf(id: number): number {
     return this.levels.get(id) ?? 0
   }
 
   /**
-   * A member whose version does not know the cluster's rules would come to another table from the same log:
-   * it is sent nothing and believed nothing until it is upgraded.
+   * Returns true if a member does not support cluster version `level`. It would derive a different table from
+   * the same log, so no messages are exchanged with it until it is upgraded.
    */
   tooOld(id: number, level: number): boolean {
-    const its = this.levelOf(id)
-    return its > 0 && its < level
+    const supported = this.levelOf(id)
+    return supported > 0 && supported < level
   }
 
   withhold(id: number): void {
     this.withheld.add(id)
   }
 
-  /** It knows enough now. True: it was not to have a snapshot before. */
+  /** Marks a member's version as supported. Returns true if a snapshot was withheld from it. */
   admit(id: number): boolean {
     return this.withheld.delete(id)
   }
 
-  /** `silent for 812 ms`; '': nothing was ever heard of it. */
+  /** Returns a text such as `silent for 812 ms`, or '' if the member was never heard from. */
   silence(id: number, nowMs: number): string {
-    const news = this.of(id)
-    return news === null ? '' : `silent for ${Math.round(nowMs - news.heardMs)} ms`
+    const contact = this.of(id)
+    return contact === null ? '' : `silent for ${Math.round(nowMs - contact.heardMs)} ms`
   }
 
-  of(id: number): PeerNews | null {
+  of(id: number): MemberContact | null {
     return this.byId.get(id) ?? null
   }
 }

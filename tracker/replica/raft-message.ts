@@ -1,10 +1,9 @@
-// The three Raft messages that a member writes by hand while its core waits for a disk that takes nothing: a
-// heartbeat, the answer to one, and the request to take over. None of them speaks of anything that would have
-// to be on that disk. Refuses: every other message; the core writes those.
+// Encodes the three Raft messages that a member sends itself while its core is blocked on a failing disk:
+// MsgHeartbeat, MsgHeartbeatResp and MsgTimeoutNow. None of them depends on unpersisted state.
 
 import { MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, MSG_TIMEOUT_NOW } from '@skep/raft/message.ts'
 
-/** raftpb.Message with type (1), to (2), from (3) and term (4); commit, index and the rest are 0. */
+/** Encodes a raftpb.Message with type (1), to (2), from (3) and term (4). All other fields are 0. */
 const encode = (type: number, to: number, from: number, term: number): Uint8Array => {
   const bytes: number[] = []
   for (const [field, value] of [type, to, from, term].entries()) {
@@ -19,7 +18,7 @@ const encode = (type: number, to: number, from: number, term: number): Uint8Arra
 export const heartbeat = (to: number, from: number, term: number): Uint8Array =>
   encode(MSG_HEARTBEAT, to, from, term)
 
-export const heartbeatAnswer = (to: number, from: number, term: number): Uint8Array =>
+export const heartbeatResponse = (to: number, from: number, term: number): Uint8Array =>
   encode(MSG_HEARTBEAT_RESP, to, from, term)
 
 export const timeoutNow = (to: number, from: number, term: number): Uint8Array =>

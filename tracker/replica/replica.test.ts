@@ -1,4 +1,4 @@
-// The loop with a machine that counts, over logs that forget: what was applied stays applied.
+// Tests the Raft loop with a counter state machine and simulated crashes. Applied entries must never be lost.
 
 import assert from 'node:assert/strict'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -14,7 +14,7 @@ import { memoryDisk } from './log/memory.ts'
 import { openLog } from './log/store.ts'
 import { WRITING } from './replica.ts'
 
-test('a replica alone leads, commits and applies in order', async () => {
+test('a single replica becomes leader, commits and applies in order', async () => {
   const w = await startReplica(await openLog(memoryDisk(), OPTIONS))
   await settle(w)
   assert.ok(w.replica.leads)
@@ -26,7 +26,7 @@ test('a replica alone leads, commits and applies in order', async () => {
   assert.deepEqual(numbers, [3, 4, 5])
 })
 
-test('nothing is applied before its write is on disk', async () => {
+test('an entry is not applied before it is on disk', async () => {
   const disk = memoryDisk()
   const w = await startReplica(await openLog(disk, OPTIONS))
   await settle(w)
@@ -45,7 +45,7 @@ test('nothing is applied before its write is on disk', async () => {
   assert.equal(w.counter.sum, 7)
 })
 
-test('committed entries are applied while the next write is under way', async () => {
+test('committed entries are applied while the next write is in progress', async () => {
   const disk = memoryDisk()
   const w = await startReplica(await openLog(disk, OPTIONS))
   await settle(w)
@@ -58,7 +58,7 @@ test('committed entries are applied while the next write is under way', async ()
   assert.equal(w.counter.sum, 1)
 })
 
-test('a commit alone writes nothing', async () => {
+test('advancing only the commit index causes no disk write', async () => {
   const disk = memoryDisk()
   const w = await startReplica(await openLog(disk, OPTIONS))
   await settle(w)
@@ -68,7 +68,7 @@ test('a commit alone writes nothing', async () => {
   assert.equal(disk.writes, before + 1)
 })
 
-test('a crash at every step: what was applied comes back, what was not may', async () => {
+test('after a crash at any step, a prefix that includes all applied entries is recovered', async () => {
   for (let stop = 0; stop < 12; stop++)
     for (const kept of [false, true]) {
       const disk = memoryDisk()
@@ -85,7 +85,7 @@ test('a crash at every step: what was applied comes back, what was not may', asy
       const applied = w.counter.sum
       const again = await startReplica(await openLog(disk.crash({ kept: () => kept }), OPTIONS))
       await settle(again)
-      // Only whole prefixes: 0, 1, 11, 111, ...
+      // The sum must be that of a prefix: 0, 1, 11, 111, ...
       assert.match(String(again.counter.sum), /^(0|1+)$/)
       assert.ok(again.counter.sum >= applied, `step ${stop}: ${again.counter.sum} after ${applied}`)
       again.numbers.queue = [100_000]
@@ -94,7 +94,7 @@ test('a crash at every step: what was applied comes back, what was not may', asy
     }
 })
 
-test('a long log is replaced by a snapshot while work goes on, and a restart begins there', async () => {
+test('a long log is compacted into a snapshot under load, and a restart resumes from it', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   const w = await startReplica(log, { snapshotLogBytes: 4000 })
@@ -115,7 +115,7 @@ test('a long log is replaced by a snapshot while work goes on, and a restart beg
   assert.equal(again.counter.sum, 205)
 })
 
-test('a restart with more log than the core keeps in memory replays all of it', async () => {
+test("a restart replays a log that is larger than the core's cache", async () => {
   const disk = memoryDisk()
   const w = await startReplica(await openLog(disk, OPTIONS))
   await settle(w)
@@ -127,7 +127,7 @@ test('a restart with more log than the core keeps in memory replays all of it', 
   assert.equal(again.counter.sum, 30)
 })
 
-test('a failed write stops the loop at that Ready and goes on once healed', async () => {
+test('a failed write blocks the loop at that Ready until the log recovers', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   const w = await startReplica(log)
@@ -145,7 +145,7 @@ test('a failed write stops the loop at that Ready and goes on once healed', asyn
   assert.equal(w.counter.sum, 3)
 })
 
-test('a panic of the core leaves before anything of that Ready is written or sent', async () => {
+test('a panic in the core is thrown before anything of that Ready is written or sent', async () => {
   const disk = memoryDisk()
   const core = await testCore()
   let panics = false
@@ -169,20 +169,20 @@ test('a panic of the core leaves before anything of that Ready is written or sen
   assert.deepEqual([disk.writes, w.counter.sum, sent.length], [before, 0, 0])
 })
 
-test('single proposals hear what became of them', async () => {
+test('standalone proposals resolve as committed, rejected or unknown', async () => {
   const w = await startReplica(await openLog(memoryDisk(), OPTIONS))
   assert.equal(await w.replica.propose(new Uint8Array(8)), 'refused')
   await settle(w)
-  const fate = w.replica.propose(Uint8Array.of(9, 0, 0, 0, 0, 0, 0, 0))
+  const outcome = w.replica.propose(Uint8Array.of(9, 0, 0, 0, 0, 0, 0, 0))
   await settle(w)
-  assert.equal(await fate, 'committed')
+  assert.equal(await outcome, 'committed')
   assert.equal(w.counter.sum, 9)
   const lost = w.replica.propose(new Uint8Array(8))
   w.replica.proposals.abandon()
   assert.equal(await lost, 'unknown')
 })
 
-test('ticks follow the clock but are not owed after a stall', async () => {
+test('ticks follow the clock and are not made up after a stall', async () => {
   const w = await startReplica(await openLog(memoryDisk(), OPTIONS))
   await settle(w)
   w.now = 250
@@ -193,11 +193,11 @@ test('ticks follow the clock but are not owed after a stall', async () => {
   assert.ok(w.replica.leads)
 })
 
-test('on a real disk: kill after any number of entries, the sum is there again', async () => {
+test('on a real disk, the state survives repeated restarts', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skep-replica-'))
   try {
     let expected = 0
-    for (let life = 1; life <= 4; life++) {
+    for (let run = 1; run <= 4; run++) {
       const log = await openLog(levelDisk(dir), OPTIONS)
       const w = await startReplica(log, { snapshotLogBytes: 2000 })
       await settle(w)

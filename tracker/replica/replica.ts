@@ -1,14 +1,14 @@
-// The loop around Raft: persist, send, apply, advance. Log, transport, machine, core and time are arguments,
-// and there is no timer in here: `turn` does one cycle's work, whoever calls it, whenever. Refuses: to know
-// what an entry says, and to answer for the machine's state before it is restored.
+// The Raft Ready loop: persist, send, apply, advance. The log, transport, state machine, core and time are
+// injected, and there are no timers. Each call to `turn` runs one iteration.
 //
-// The order of one Ready, and why:
-//   1. a leader's appends and heartbeats leave at once (Raft thesis 10.2.1: the leader's own write is one vote among
-//      several); votes and acknowledgements never before the write they speak of;
-//   2. the write begins; a Ready that only moves the commit index writes nothing (it rides with the next batch);
-//   3. committed entries are applied while the disk works: they do not depend on this write;
-//   4. the write is done: the held-back messages leave, `advance`.
-// A panic of the core is thrown out of `turn` before anything of that Ready is written or sent.
+// A Ready is processed in this order:
+// - A leader's appends and heartbeats are sent immediately, in parallel with its own write (Raft thesis,
+//   section 10.2.1). Votes and acknowledgements wait for the write.
+// - The write starts. A Ready that only advances the commit index writes nothing; the next batch includes it.
+// - Committed entries are applied during the write, because they do not depend on it.
+// - When the write completes, the remaining messages are sent and `advance` is called.
+//
+// A panic in the core is thrown from `turn` before anything of that Ready is written or sent.
 
 import type {
   ConfChange,
@@ -30,11 +30,11 @@ import type { Machine } from './machine.ts'
 import { restoreSnapshot, Snapshots } from './snapshots.ts'
 import type { Transport } from './transport/transport.ts'
 
-/** What `turn` did. */
+/** Result of `turn`: there was nothing to do. */
 export const IDLE = 0
-/** Something; call again. */
+/** Result of `turn`: work was done, so call it again. */
 export const DONE = 1
-/** A write is under way: await `writing`, then call `finish`. */
+/** Result of `turn`: a write is in progress. Await `writing`, then call `finish`. */
 export const WRITING = 2
 
 export type ReplicaOptions = {
@@ -45,54 +45,60 @@ export type ReplicaOptions = {
   readonly machine: Machine
   readonly source: Source
   readonly transport: Transport
-  /** Milliseconds of a tick; ticks an election takes at least; between heartbeats. */
+  /** Duration of a tick. The election timeout and heartbeat interval below are in ticks. */
   readonly tickMs: number
   readonly electionTicks: number
   readonly heartbeatTicks: number
-  /** `--fsync interval`: entries alone are written without a sync. */
+  /** True for `--fsync interval`: batches that only append entries are not synced. */
   readonly loose: boolean
   readonly snapshotLogBytes: number
 }
 
-/** Newest entries the core keeps in memory; older ones it reads back. Its memory must not grow under load. */
+/**
+ * Size of the core's cache of recent entries. Older ones are read from the log, which keeps its memory
+ * bounded.
+ */
 const CORE_KEEP_BYTES = 4 * 1024 * 1024
-/** Messages to one member that are not acknowledged, an append, and what is not committed: bytes at most. */
+/** Raft flow control: limits on message size, uncommitted data, and unacknowledged appends per member. */
 const LIMITS = {
   maxSizePerMessageBytes: 256 * 1024,
   maxUncommittedBytes: 4 * 1024 * 1024,
   maxInflightMessages: 64,
   maxInflightBytes: 8 * 1024 * 1024,
 } as const
-/** Ticks made up for at most when the thread was held up. */
-const MAX_TICKS = 3
+/** Maximum number of ticks to catch up on after the thread was blocked. */
+const MAX_CATCH_UP_TICKS = 3
 
 export class Replica {
   private readonly o: ReplicaOptions
   private readonly handle: number
   readonly proposals = new Proposals()
   private hardState: HardState
-  private late: { to: number; data: Uint8Array }[] = []
+  private afterWrite: { to: number; data: Uint8Array }[] = []
   private lastTickMs: number
   private appliedTerm: number
-  private writeUnderWay = false
-  /** Came by a stream and is on disk beside the log: the next Ready is to carry it. */
+  private writeInProgress = false
+  /** A received snapshot that is on disk and that the next Ready should install. */
   private received: SnapshotRecord | null = null
   readonly snapshots: Snapshots
   confState: ConfState
   status: Status
   applied: number
-  /** Leads, and an entry of its own term is applied: may propose, and is as new as any. */
+  /**
+   * True if this replica is the leader and has applied an entry of its own term, so that its state is current
+   * and it may propose.
+   */
   leads = false
-  /** The machine is about to become this snapshot: nobody may read it meanwhile. */
+  /** The snapshot being installed, or null. The state machine must not be read meanwhile. */
   installing: SnapshotRecord | null = null
-  /** The write that `WRITING` speaks of; rejects with LogWriteFailed. */
+  /** The write in progress after `turn` returned `WRITING`. Rejects with LogWriteFailed. */
   writing: Promise<void> = Promise.resolve()
   cycles = 0
   writes = 0
   appliedEntries = 0
   dropped = 0
 
-  /** The log is open and the machine restored to its snapshot (`restoreSnapshot`). */
+  /** The log must be open and the state machine restored with `restoreSnapshot`. */
   constructor(options: ReplicaOptions, nowMs: number) {
     const { core, log, machine, snapshotLogBytes } = options
     this.o = options
@@ -119,7 +125,7 @@ export class Replica {
     this.snapshots = new Snapshots({ core, handle: this.handle, log, machine, logBytes: snapshotLogBytes })
   }
 
-  /** Nobody else votes. */
+  /** True if this replica is the only voter. */
   get alone(): boolean {
     const { voters, votersOutgoing } = this.confState
     return voters.length === 1 && voters[0] === this.o.id && votersOutgoing.length === 0
@@ -130,21 +136,21 @@ export class Replica {
   }
 
   /**
-   * A message of another member. Time comes first: a timer that it restarts is not to get ticks of the time
-   * before it.
+   * Steps a message from another member. Ticks first, so that earlier elapsed time does not count against a
+   * timer that the message resets.
    */
   step(message: Uint8Array, nowMs: number): Result {
     this.tick(nowMs)
     return this.o.core.step(this.handle, message)
   }
 
-  /** A MsgSnap whose snapshot is committed beside the log as `record`. */
+  /** Steps a MsgSnap whose snapshot is on disk as `record`. */
   stepSnapshot(message: Uint8Array, record: SnapshotRecord, nowMs: number): Result {
     this.received = record
     return this.step(message, nowMs)
   }
 
-  /** One entry that is not the source's. Resolves when its fate is known; `abandon` ends the wait. */
+  /** Proposes a standalone entry. Resolves when its outcome is known or `proposals.abandon` is called. */
   propose(data: Uint8Array): Promise<Outcome> {
     return this.single(false, () => this.o.core.propose(this.handle, data))
   }
@@ -170,17 +176,20 @@ export class Replica {
     this.o.core.reportSnapshot(this.handle, to, ok)
   }
 
-  /** When `turn` has something to do again if nothing comes in before, milliseconds. */
+  /** Returns the time at which `turn` next has work, unless input arrives first. */
   due(nowMs: number): number {
     const tick = this.lastTickMs + this.o.tickMs
     return this.leads ? Math.min(tick, this.o.source.due(nowMs)) : tick
   }
 
-  /** One cycle. IDLE: nothing to do before `due`, a message or a new change. Throws RaftPanic. */
+  /**
+   * Runs one iteration. IDLE means that there is no work until `due`, a message or a new change. Throws
+   * RaftPanic.
+   */
   turn(nowMs: number): typeof IDLE | typeof DONE | typeof WRITING {
-    if (this.writeUnderWay) throw new Error('a write is under way: `finish` comes first')
+    if (this.writeInProgress) throw new Error('a write is under way: `finish` comes first')
     this.tick(nowMs)
-    if (this.leads && this.o.source.due(nowMs) <= nowMs) this.gather(nowMs)
+    if (this.leads && this.o.source.due(nowMs) <= nowMs) this.proposeFromSource(nowMs)
     const ready = this.o.core.ready(this.handle)
     if (ready === null) return IDLE
     this.cycles++
@@ -189,19 +198,19 @@ export class Replica {
     this.proposals.place(ready.entries)
     const writes = this.write(ready)
     for (const m of ready.messages)
-      if (!m.early) this.late.push({ to: m.to, data: writes ? Uint8Array.from(m.data) : m.data })
-    if (!writes) this.sendLate()
+      if (!m.early) this.afterWrite.push({ to: m.to, data: writes ? Uint8Array.from(m.data) : m.data })
+    if (!writes) this.sendAfterWrite()
     this.apply(ready.committed)
     if (writes) return WRITING
     this.advance(nowMs)
     return DONE
   }
 
-  /** The write is on disk. */
+  /** Completes the current Ready once its write is on disk. */
   finish(nowMs: number): void {
-    this.writeUnderWay = false
+    this.writeInProgress = false
     this.installing = null
-    this.sendLate()
+    this.sendAfterWrite()
     this.advance(nowMs)
   }
 
@@ -209,12 +218,11 @@ export class Replica {
     const { tickMs, core } = this.o
     let ticks = Math.max(0, Math.floor((nowMs - this.lastTickMs) / tickMs))
     this.lastTickMs += ticks * tickMs
-    // A thread that was held up does not owe its ticks: others' clocks went on, ours must not run an election
-    // for it.
-    for (ticks = Math.min(ticks, MAX_TICKS); ticks > 0; ticks--) core.tick(this.handle)
+    // Drop excess ticks after the thread was blocked, so that the pause does not trigger an election.
+    for (ticks = Math.min(ticks, MAX_CATCH_UP_TICKS); ticks > 0; ticks--) core.tick(this.handle)
   }
 
-  private gather(nowMs: number): void {
+  private proposeFromSource(nowMs: number): void {
     const data = this.o.source.next(nowMs)
     if (data === null) return
     const { ok } = this.o.core.propose(this.handle, data)
@@ -232,7 +240,7 @@ export class Replica {
     const sync = !this.o.loose || voted || snapshot !== null
     this.writing = this.o.log.append({ hardState: this.hardState, entries, snapshot, sync })
     if (snapshot !== null) this.writing = this.writing.then(() => this.resume())
-    this.writeUnderWay = true
+    this.writeInProgress = true
     this.writes++
     return true
   }
@@ -246,8 +254,8 @@ export class Replica {
   }
 
   /**
-   * The write is on disk, at once or after mending the log: what comes before `finish`. A restart would
-   * restore the same.
+   * Restores the state machine from the snapshot being installed, if any. Runs after the write is on disk,
+   * possibly after log recovery, and before `finish`.
    */
   async resume(): Promise<void> {
     const record = this.installing
@@ -263,9 +271,10 @@ export class Replica {
 
   private apply(committed: readonly Entry[]): void {
     if (committed.length === 0) return
-    // A configuration change calls into the core, which ends the views of the entries after it.
-    const whole = committed.every((e) => e.type === ENTRY_NORMAL)
-    const entries = whole ? committed : committed.map((e) => ({ ...e, data: Uint8Array.from(e.data) }))
+    // Applying a configuration change calls into the core and invalidates the entries' views, so copy them
+    // first.
+    const allNormal = committed.every((e) => e.type === ENTRY_NORMAL)
+    const entries = allNormal ? committed : committed.map((e) => ({ ...e, data: Uint8Array.from(e.data) }))
     for (const e of entries) {
       if (e.type !== ENTRY_NORMAL) {
         this.confState = this.o.core.applyConfChange(this.handle, e)
@@ -279,16 +288,16 @@ export class Replica {
     this.o.machine.applied(this.applied)
   }
 
-  private sendLate(): void {
-    for (const m of this.late) this.o.transport.send(this.o.group, m.to, m.data)
-    this.late.length = 0
+  private sendAfterWrite(): void {
+    for (const m of this.afterWrite) this.o.transport.send(this.o.group, m.to, m.data)
+    this.afterWrite.length = 0
   }
 
   private advance(nowMs: number): void {
     this.o.core.advance(this.handle)
     this.look(nowMs)
     const { snapshots, applied, confState } = this
-    // A laggard needs what the log has no more: it is sent a snapshot, if there is one new enough.
+    // If a follower needs compacted entries and the snapshot is too old for it, take a new one.
     if (this.status.snapshotWanted) void snapshots.take(applied, confState).catch(() => {})
     else snapshots.consider(nowMs, applied, confState)
   }

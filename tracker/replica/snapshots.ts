@@ -1,18 +1,19 @@
-// When the log has grown long enough: a snapshot of the machine beside it, taken while everything goes on,
-// then the entries it covers are dropped. And the way back at a start. Refuses: more than one at a time, and
-// to stop the loop: chunks are written between its turns.
+// Takes a snapshot when the log exceeds its size limit, then compacts the log. Only one snapshot runs at a
+// time, and its chunks are written between loop iterations. Also restores the snapshot at startup.
 
 import type { ConfState, Core } from '@skep/raft'
 import type { LogStore, SnapshotRecord } from './log/log.ts'
 import type { Machine } from './machine.ts'
 
-/** Entries kept behind a snapshot, so that a follower a little behind needs none. */
+/**
+ * Number of entries kept before the snapshot index, so that a slightly lagging follower needs no snapshot.
+ */
 const KEEP_ENTRIES = 256
-/** And at most this share of the log's limit. */
+/** Maximum size of those entries, as a fraction of the log's size limit. */
 const KEEP_SHARE = 0.25
-/** After a failed one, milliseconds. */
+/** Delay before retrying a failed snapshot. */
 const RETRY_MS = 10_000
-/** How far the log may grow, in units of its limit, for the sake of somebody who is being sent a snapshot. */
+/** Maximum log size while a snapshot is pinned, as a multiple of the normal limit. */
 const PINNED_LOGS = 4
 
 export type SnapshotsOptions = {
@@ -20,7 +21,7 @@ export type SnapshotsOptions = {
   readonly handle: number
   readonly log: LogStore
   readonly machine: Machine
-  /** Log bytes that call for a snapshot. */
+  /** Log size at which a snapshot is taken. */
   readonly logBytes: number
 }
 
@@ -28,7 +29,7 @@ export class Snapshots {
   private readonly o: SnapshotsOptions
   private notBeforeMs = Number.NEGATIVE_INFINITY
   private readonly pins = new Set<{ readonly index: number }>()
-  /** The one under way; resolves when it is over, however it ends. */
+  /** The snapshot in progress, or null. Resolves on success and on failure. */
   running: Promise<void> | null = null
   taken = 0
   lastError: Error | null = null
@@ -37,12 +38,12 @@ export class Snapshots {
     this.o = options
   }
 
-  /** After entries were applied: begins one when the log is long. */
+  /** Starts a snapshot if the log is too large. Called after entries are applied. */
   consider(nowMs: number, applied: number, confState: ConfState): void {
     const { log } = this.o
     if (this.running !== null || log.bytes < this.o.logBytes || nowMs < this.notBeforeMs) return
     if (this.pins.size > 0 && !this.overfull) return
-    // It would cut nothing off.
+    // The state machine still needs old entries, so compaction would gain nothing.
     if (this.keeps <= applied) return
     if (applied <= (log.snapshot?.index ?? 0)) return
     void this.take(applied, confState).catch(() => {
@@ -51,9 +52,9 @@ export class Snapshots {
   }
 
   /**
-   * Somebody is sent the snapshot of entry `index`: until the returned function is called the log keeps what
-   * follows it, and no newer snapshot is begun for the log's length alone (or the receiver would never catch
-   * up), within a limit.
+   * Pins the snapshot at `index` while it is being sent, and returns a function that unpins it. Meanwhile the
+   * entries after it are kept and log size triggers no new snapshot, so that the receiver can catch up. Pins
+   * are ignored once the log grows beyond a hard limit.
    */
   pin(index: number): () => void {
     const pin = { index }
@@ -70,7 +71,7 @@ export class Snapshots {
   }
 
   /**
-   * One snapshot at the applied index, now. Rejects when it could not be written; the old one is then still
+   * Takes a snapshot at the applied index. Rejects if it cannot be written, in which case the old one stays
    * valid.
    */
   take(applied: number, confState: ConfState): Promise<void> {
@@ -109,12 +110,12 @@ export class Snapshots {
     } finally {
       state.release()
     }
-    const made = core.createSnapshot(handle, index, confState, Buffer.from(JSON.stringify(record)))
-    if (!made.ok && made.code !== 'snapshot-out-of-date') throw new Error(made.message)
+    const created = core.createSnapshot(handle, index, confState, Buffer.from(JSON.stringify(record)))
+    if (!created.ok && created.code !== 'snapshot-out-of-date') throw new Error(created.message)
     const pinned = this.overfull ? [] : [...this.pins].map((pin) => pin.index)
     const upTo = Math.min(index, this.keepFrom(index), this.keeps - 1, ...pinned)
-    const given = core.compact(handle, upTo)
-    if (given.ok) await log.compactTo(upTo)
+    const compacted = core.compact(handle, upTo)
+    if (compacted.ok) await log.compactTo(upTo)
   }
 
   private keepFrom(index: number): number {
@@ -125,8 +126,8 @@ export class Snapshots {
   }
 }
 
-/** The state as of the log's snapshot; the entries behind it come by the loop. */
+/** Restores the state machine from the log's snapshot. The loop applies the later entries. */
 export const restoreSnapshot = async (log: LogStore, machine: Machine): Promise<void> => {
-  // A snapshot without chunks is the beginning of a cluster: nothing has happened yet.
+  // A snapshot without chunks is the empty state of a new cluster.
   if (log.snapshot !== null && log.snapshot.chunks > 0) await machine.restore(log.readSnapshot(log.snapshot))
 }

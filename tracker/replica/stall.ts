@@ -1,8 +1,7 @@
-// A member whose disk takes nothing. Its core stands still at a Ready that cannot be stored, so the member
-// says itself what others must hear: that it is alive and cannot store; as a leader, who should lead instead,
-// or, when nobody can store, that it still leads, so that changes are refused with a word and reads go on.
-// Whether a majority can store is judged here, too.
-// Refuses: to say anything that would have to be on that disk; to stand for election before it is mended.
+// Handles a member whose disk writes fail. Its core is blocked on a Ready, so this class sends the messages
+// that need no persistence. A follower reports that it is alive but not ready. A leader transfers leadership
+// or, if no majority can write, keeps sending heartbeats so that reads continue and changes are rejected
+// explicitly. This class also decides whether a majority can write.
 
 import type { ConfState, Status } from '@skep/raft'
 import type { Feed } from './batches/feed.ts'
@@ -11,11 +10,11 @@ import type { Leading } from './batches/leader.ts'
 import type { Timeline } from './events.ts'
 import type { ReadyVotes } from './leadership/ready-votes.ts'
 import type { MemberTransport } from './member-options.ts'
-import { heartbeat, heartbeatAnswer, timeoutNow } from './raft-message.ts'
+import { heartbeat, heartbeatResponse, timeoutNow } from './raft-message.ts'
 
 /**
- * A leader's last appends have so long to arrive before it hands over, milliseconds: TimeoutNow takes another
- * connection, and an heir that lacks an entry which others have cannot win.
+ * Time allowed for a leader's last appends to arrive before it transfers leadership. TimeoutNow uses another
+ * connection, and a target that lacks an entry that others have cannot win.
  */
 const ARRIVAL_MS = 20
 
@@ -30,18 +29,18 @@ export type StallOptions<T> = {
   readonly votes: ReadyVotes
   readonly events: Timeline
   readonly others: () => readonly number[]
-  /** Who could lead instead, given that a majority can store; 0: nobody. */
+  /** Returns the best transfer target, or 0 if there is none. */
   readonly heir: () => number
-  /** `to` is about to be asked to take over. */
+  /** Called before TimeoutNow is sent to `to`. */
   readonly yields: (to: number) => void
 }
 
 export class Stall<T> {
   private readonly o: StallOptions<T>
-  private saidMs = Number.NEGATIVE_INFINITY
-  /** Since when, milliseconds; null: the disk works. */
+  private lastSentMs = Number.NEGATIVE_INFINITY
+  /** Time of the first failed write, or null while the disk works. */
   sinceMs: number | null = null
-  /** A majority cannot store: changes are refused. */
+  /** True if changes are rejected because no majority can write to disk. */
   refusing = false
 
   constructor(options: StallOptions<T>) {
@@ -52,7 +51,7 @@ export class Stall<T> {
     return this.sinceMs !== null
   }
 
-  /** The ready/error vote: whether a majority can store, and what follows. */
+  /** Updates `refusing` from the members' disk readiness. */
   judge(confState: ConfState, term: number, nowMs: number): void {
     const { id, votes, events, leading } = this.o
     votes.heard(id, this.failing, nowMs)
@@ -62,54 +61,54 @@ export class Stall<T> {
     this.refusing = fails
   }
 
-  /** A write has failed and is not mended yet: every now and then. `why`: of the first failure. */
+  /** Rejects waiting changes and notifies the other members. Called periodically until the log recovers. */
   turn(status: Status, nowMs: number): void {
     const { feed, forward, everyMs, transport } = this.o
     feed.refuseWaiting()
-    // Appended, but who knows when it is on disk: nobody waits for a disk to be mended.
+    // Report in-flight batches as unknown, because clients cannot wait for the disk to recover.
     forward.abandon(Number.POSITIVE_INFINITY)
     feed.tell()
-    if (nowMs < this.saidMs + everyMs) return
+    if (nowMs < this.lastSentMs + everyMs) return
     if (status.role === 'leader' && nowMs < this.sinceMs! + ARRIVAL_MS) return
-    this.saidMs = nowMs
-    this.say(status)
+    this.lastSentMs = nowMs
+    this.notifyMembers(status)
     transport.flush()
   }
 
-  begin(term: number, nowMs: number, why: string): void {
+  begin(term: number, nowMs: number, reason: string): void {
     if (this.sinceMs !== null) return
     this.sinceMs = nowMs
-    this.o.events.add(nowMs, 'disk failed', term, this.o.id, why)
+    this.o.events.add(nowMs, 'disk failed', term, this.o.id, reason)
   }
 
   end(term: number, nowMs: number): void {
     const { events, id, transport, group } = this.o
     this.sinceMs = null
-    this.saidMs = Number.NEGATIVE_INFINITY
+    this.lastSentMs = Number.NEGATIVE_INFINITY
     events.add(nowMs, 'disk mended', term, id)
     for (const to of this.o.others()) transport.keepalive(group, to)
   }
 
-  private say({ role, term }: Status): void {
+  private notifyMembers({ role, term }: Status): void {
     const { transport, group, id } = this.o
     const leads = role === 'leader'
-    const heir = leads && !this.refusing ? this.o.heir() : 0
-    if (heir !== 0) {
-      this.o.yields(heir)
-      transport.send(group, heir, timeoutNow(heir, id, term))
+    const successor = leads && !this.refusing ? this.o.heir() : 0
+    if (successor !== 0) {
+      this.o.yields(successor)
+      transport.send(group, successor, timeoutNow(successor, id, term))
     }
     for (const to of this.o.others()) {
-      if (leads && heir === 0) transport.send(group, to, heartbeat(to, id, term))
+      if (leads && successor === 0) transport.send(group, to, heartbeat(to, id, term))
       else transport.keepalive(group, to)
     }
   }
 
   /**
-   * A heartbeat was stepped: the core's own answer waits for the disk, and this one promises nothing that it
-   * must store.
+   * Responds to a heartbeat in place of the core, whose response is blocked. The response promises nothing
+   * that must be persisted.
    */
   answer(leader: number, term: number): void {
     const { transport, group, id } = this.o
-    transport.send(group, leader, heartbeatAnswer(leader, id, term))
+    transport.send(group, leader, heartbeatResponse(leader, id, term))
   }
 }

@@ -1,11 +1,11 @@
-// A simulated member's network: what replica-thread/network.ts is in production, over messages instead of
-// sockets. Frames are real ones, written and read; connections, dials and admission follow the same rules, in
-// fewer steps. Refuses: keys and bytes of TLS; they have tests of their own.
+// A simulated member's network: the counterpart of replica-thread/network.ts, over simulated messages instead
+// of sockets. Frames use the real encoding, and connections and admission follow simplified versions of the
+// real rules. TLS is not simulated.
 
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import type { Directory } from '../replica/membership/directory.ts'
-import { Visitors } from '../replica/membership/visitors.ts'
-import { type Whereabout, Whereabouts } from '../replica/membership/whereabouts.ts'
+import { UnknownMembers } from '../replica/membership/visitors.ts'
+import { type AdvertisedAddress, AdvertisedAddresses } from '../replica/membership/whereabouts.ts'
 import { raftType, WireClock } from '../replica/transport/echo.ts'
 import {
   BATCH,
@@ -21,34 +21,34 @@ import {
   type Stamp,
   writeHeader,
 } from '../replica/transport/frame.ts'
-import { encodeBatchHead, type Life, type Refusal } from '../replica/transport/frame-body.ts'
+import { encodeBatchHead, type IncarnationInfo, type Rejection } from '../replica/transport/frame-body.ts'
 import { FrameDecoder } from '../replica/transport/frame-decoder.ts'
-import { Pen } from '../replica/transport/pen.ts'
+import { FrameWriter } from '../replica/transport/pen.ts'
 import type { StreamWire } from '../replica/transport/stream.ts'
 import { APPENDS, BULK, type Self, type StreamOut } from '../replica/transport/transport.ts'
-import type { Behind } from '../replica-thread/network.ts'
+import type { NetworkHandler } from '../replica-thread/network.ts'
 import { canarySections } from './canaries.ts'
-import { type Frame, KEEPALIVE_MS, MISSED, type Place } from './place.ts'
+import { type Frame, KEEPALIVE_MS, MISSED, type NodeEnvironment } from './place.ts'
 import { isStream, Streams } from './streams.ts'
 import { OWN_TYPES } from './trace.ts'
 
-/** Who sends, and in which of its lives. */
+/** The identity and incarnation of a message's sender. */
 type Sender = {
   readonly id: number
   readonly name: string
   readonly address: string
   readonly life: number
   readonly level: number
-  /** Absent while there is no member. */
-  readonly start: Life | undefined
+  /** Incarnation details. Absent until the sender is a member. */
+  readonly start: IncarnationInfo | undefined
 }
-/** Which life of a member was let in, and where it is. */
-type Guest = {
+/** The admitted incarnation of another member, and its node number. */
+type AdmittedIncarnation = {
   readonly number: number
   readonly nonce: string
   heardMs: number
   left: boolean
-  /** Another life has knocked, which is why this one was asked whether it is there; and its answer. */
+  /** Nonce of the competing incarnation for which this one last answered a ping. */
   aliveFor: string
 }
 type Sent = Frame & { readonly sender: Sender } & Content
@@ -56,104 +56,108 @@ type Content =
   | { readonly kind: 'frame'; readonly bytes: Uint8Array }
   | {
       readonly kind: 'refused'
-      readonly refusal: Refusal
-      /** The start that dialled; another one in its place has not. */
+      readonly refusal: Rejection
+      /** Nonce of the incarnation that was rejected, so that a later one ignores the rejection. */
       readonly nonce: string | undefined
     }
   | { readonly kind: 'ping' | 'pong'; readonly nonce: string }
   | { readonly kind: 'question'; readonly number: number; readonly bytes: Uint8Array }
   | { readonly kind: 'answer'; readonly number: number; readonly bytes: Uint8Array }
 
-/** For the trace, by order of trace.ts. */
+/** Message types for the trace, in the order of trace.ts. */
 const BATCHES = OWN_TYPES
 const NOTICES = OWN_TYPES + 1
 const KEEPALIVES = OWN_TYPES + 2
 const STREAMS = OWN_TYPES + 3
-const QUESTIONS = OWN_TYPES + 4
-const ANSWERS = OWN_TYPES + 5
-const REFUSALS = OWN_TYPES + 6
-const STREAM_ANSWERS = OWN_TYPES + 7
+const QUERIES = OWN_TYPES + 4
+const RESPONSES = OWN_TYPES + 5
+const REJECTIONS = OWN_TYPES + 6
+const STREAM_ACKS = OWN_TYPES + 7
 const PINGS = OWN_TYPES + 8
-/** Refusals of a life, not of a member. */
-const LIVES: readonly string[] = ['older life', 'held', 'doubled']
-/** As the transport's: a life that was silent for longer is no rival of another one. */
+/** Codes that reject one incarnation rather than the member. */
+const INCARNATION_CODES: readonly string[] = ['older life', 'held', 'doubled']
+/**
+ * As in the real transport, an incarnation that has been silent for longer does not conflict with a new one.
+ */
 const DEAD_MS = KEEPALIVE_MS * (MISSED + 1)
 
-/** From a question to its answer, milliseconds. */
-const ASK_MS = 1000
+/** Timeout of a query. */
+const QUERY_TIMEOUT_MS = 1000
 
 export const addressOfMember = (number: number): string => `h${number}:5560`
 export const numberOfAddress = (address: string): number => Number(/^h(\d+):/.exec(address)?.[1] ?? 0)
 
-export class Air {
-  private readonly place: Place
+export class SimulatedNetwork {
+  private readonly place: NodeEnvironment
   private readonly clock: WireClock
-  private readonly pen: Pen
+  private readonly writer: FrameWriter
   private readonly decoder = new FrameDecoder(MAX_FRAME_BYTES)
   private readonly streams: Streams
   private readonly self: Self
   private digest = clusterDigest('')
-  private readonly visitors = new Visitors()
-  private readonly whereabouts = new Whereabouts((said) =>
-    this.place.canary === 'follows-copies' ? 'counts' : (this.behind.standing?.(said) ?? 'open'),
+  private readonly unknownMembers = new UnknownMembers()
+  private readonly advertisedAddresses = new AdvertisedAddresses((advertised) =>
+    this.place.canary === 'follows-copies' ? 'counts' : (this.handler.standing?.(advertised) ?? 'open'),
   )
   private directory: Directory | null = null
-  /** Numbers of those who may be sent to, by ID. */
+  /** Node numbers of the peers, by member ID. */
   private peers = new Map<number, number>()
-  /** IDs of the others, as their messages told, by number. */
+  /** Member IDs seen in messages, by node number. */
   private readonly ids = new Map<number, number>()
-  /** Lives of the others, as their messages told, by number. */
-  private readonly lives = new Map<number, number>()
-  /** By ID. */
-  private readonly guests = new Map<number, Guest>()
-  private readonly asked = new Map<number, (answer: Uint8Array) => void>()
-  private questions = 0
-  private readonly spoil: (section: Uint8Array) => Uint8Array
+  /** The latest incarnation seen in messages, by node number. */
+  private readonly incarnations = new Map<number, number>()
+  /** Admitted incarnations by member ID. */
+  private readonly admittedById = new Map<number, AdmittedIncarnation>()
+  private readonly pendingQueries = new Map<number, (answer: Uint8Array) => void>()
+  private queryCount = 0
+  private readonly corruptSection: (section: Uint8Array) => Uint8Array
   private id = 0
-  private behind: Behind
+  private handler: NetworkHandler
 
-  /** `question`: answers while there is no member yet. */
-  constructor(place: Place, question: (bytes: Uint8Array) => Promise<Uint8Array>) {
+  /** `question` handles queries until there is a member. */
+  constructor(place: NodeEnvironment, question: (bytes: Uint8Array) => Promise<Uint8Array>) {
     this.place = place
-    this.spoil = canarySections(place.canary)
+    this.corruptSection = canarySections(place.canary)
     this.clock = new WireClock(place.clock.now(), place.random.unit())
-    this.behind = { ...NOBODY, question }
+    this.handler = { ...NO_MEMBER_HANDLER, question }
     const { name, address, life } = place
     this.self = { clusterId: '', id: 0, name, address, level: place.level, incarnation: life }
-    this.pen = new Pen(this.self, this.clock, () => place.clock.now(), {
-      stamp: (_group, to, stamp) => this.behind.stamp(to, stamp),
+    this.writer = new FrameWriter(this.self, this.clock, () => place.clock.now(), {
+      stamp: (_group, to, stamp) => this.handler.stamp(to, stamp),
     })
     this.streams = new Streams({
-      pen: this.pen,
-      wire: (to) => this.way(to, BULK),
+      pen: this.writer,
+      wire: (to) => this.sinkTo(to, BULK),
       unanswered: (member) => place.breaks(this.numberOf(member), BULK),
-      begun: (begin) => this.behind.stream(begin),
+      begun: (begin) => this.handler.stream(begin),
     })
   }
 
-  /** There is a member: it hears everything from now on. */
-  serve(clusterId: string, id: number, life: Life, behind: Behind): void {
+  /** Attaches the member, which receives all network events from now on. */
+  serve(clusterId: string, id: number, life: IncarnationInfo, handler: NetworkHandler): void {
     this.id = id
-    this.behind = behind
+    this.handler = handler
     this.digest = clusterDigest(clusterId)
-    this.pen.identify({ ...this.self, clusterId, id, life })
+    this.writer.identify({ ...this.self, clusterId, id, life })
   }
 
-  /** Whom this member talks to; all others are strangers. */
+  /** Updates the peers from the member directory. */
   follow(directory: Directory, id: number): void {
     this.directory = directory
-    const peers = this.visitors.peers(directory, id)
+    const peers = this.unknownMembers.peers(directory, id)
     this.peers = new Map(peers.map((p) => [p.id, numberOfAddress(`${p.address.host}:1`)]))
   }
 
-  /** As replica-thread/network.ts: who is elsewhere than the directory says. */
-  moved(): readonly Whereabout[] {
-    const { directory, behind } = this
-    return directory === null ? [] : this.whereabouts.moved(directory, behind.leader?.() ?? 0)
+  /**
+   * Returns the members whose advertised address differs from the directory, as in replica-thread/network.ts.
+   */
+  moved(): readonly AdvertisedAddress[] {
+    const { directory, handler: behind } = this
+    return directory === null ? [] : this.advertisedAddresses.moved(directory, behind.leader?.() ?? 0)
   }
 
-  hear(said: Whereabout): void {
-    if (this.directory !== null) this.whereabouts.hear(this.directory, said)
+  hear(advertised: AdvertisedAddress): void {
+    if (this.directory !== null) this.advertisedAddresses.hear(this.directory, advertised)
   }
 
   numberOf(id: number): number {
@@ -165,7 +169,7 @@ export class Air {
   }
 
   sendBatch(group: number, to: number, its: number, number: number, section: Uint8Array): boolean {
-    return this.stamped(APPENDS, BATCH, group, to, this.spoil(section), encodeBatchHead(its, number))
+    return this.stamped(APPENDS, BATCH, group, to, this.corruptSection(section), encodeBatchHead(its, number))
   }
 
   sendNotice(group: number, to: number, its: number, number: number, verdict: number): void {
@@ -177,7 +181,7 @@ export class Air {
   }
 
   flush(): void {
-    this.pen.flush()
+    this.writer.flush()
   }
 
   openStream(group: number, to: number, head: Uint8Array, totalBytes: number): StreamOut {
@@ -186,85 +190,88 @@ export class Air {
 
   ask(address: string, question: Uint8Array): Promise<Uint8Array> {
     const { clock, stir } = this.place
-    const number = ++this.questions
+    const number = ++this.queryCount
     const bytes = Uint8Array.from(question)
     return new Promise((resolve, reject) => {
-      const late = clock.after(ASK_MS, () => {
-        this.asked.delete(number)
+      const timeout = clock.after(QUERY_TIMEOUT_MS, () => {
+        this.pendingQueries.delete(number)
         stir()
         reject(new Error('no answer'))
       })
-      this.asked.set(number, (answer) => {
-        clock.cancel(late)
+      this.pendingQueries.set(number, (answer) => {
+        clock.cancel(timeout)
         resolve(answer)
       })
-      this.datagram(numberOfAddress(address), QUESTIONS, { kind: 'question', number, bytes })
+      this.datagram(numberOfAddress(address), QUERIES, { kind: 'question', number, bytes })
     })
   }
 
   receive(from: number, message: Frame): void {
     const sent = message as Sent
-    // From an earlier life: a new one's connections end what the old ones may still deliver.
-    if (sent.sender.life < (this.lives.get(from) ?? 0)) return
+    // Drop messages from an earlier incarnation, whose connections the new one would have closed.
+    if (sent.sender.life < (this.incarnations.get(from) ?? 0)) return
     switch (sent.kind) {
       case 'frame':
         if (this.admits(from, sent.sender)) this.read(sent.bytes)
         break
       case 'refused':
-        // Who is not let in has no connection, and what was begun over it has ended.
+        // A rejected member has no connection, so its streams end.
         this.streams.refused(sent.sender.id)
-        if (sent.nonce === this.pen.self.life?.nonce) this.behind.refused(sent.sender.id, sent.refusal)
+        if (sent.nonce === this.writer.self.life?.nonce) this.handler.refused(sent.sender.id, sent.refusal)
         break
       case 'question':
         void this.answer(from, sent.number, sent.bytes)
         break
       case 'answer':
-        this.asked.get(sent.number)?.(sent.bytes)
-        this.asked.delete(sent.number)
+        this.pendingQueries.get(sent.number)?.(sent.bytes)
+        this.pendingQueries.delete(sent.number)
         break
       case 'ping':
         this.datagram(from, PINGS, { kind: 'pong', nonce: sent.nonce })
         break
       case 'pong': {
-        const guest = this.guests.get(sent.sender.id)
-        if (guest !== undefined && guest.nonce === sent.sender.start?.nonce) guest.aliveFor = sent.nonce
+        const admitted = this.admittedById.get(sent.sender.id)
+        if (admitted !== undefined && admitted.nonce === sent.sender.start?.nonce)
+          admitted.aliveFor = sent.nonce
       }
     }
   }
 
-  /** Members' questions of strangers. A process that has ended answers no more; nor does one that cannot. */
+  /** Responds to a query. There is no response if the handler fails or the process has ended. */
   private async answer(to: number, number: number, question: Uint8Array): Promise<void> {
-    const bytes = await this.behind.question(question).catch(() => null)
-    if (bytes !== null) this.datagram(to, ANSWERS, { kind: 'answer', number, bytes })
+    const bytes = await this.handler.question(question).catch(() => null)
+    if (bytes !== null) this.datagram(to, RESPONSES, { kind: 'answer', number, bytes })
   }
 
-  /** Who dials is let in, or hears why not. */
+  /** Runs the admission check. Returns true if the sender is admitted, and notifies it of some rejections. */
   private admits(from: number, sender: Sender): boolean {
     const { place, directory } = this
     const { id, name, address, life: incarnation, level, start } = sender
     const nowMs = place.clock.now()
-    const guest = this.guests.get(id)
-    const known = guest !== undefined && guest.nonce === start?.nonce
-    // What its last words are worth, after its connections have ended: nothing.
-    if (known && guest.left) return false
-    const other = known || guest === undefined || guest.left || nowMs - guest.heardMs > DEAD_MS ? null : guest
+    const admitted = this.admittedById.get(id)
+    const known = admitted !== undefined && admitted.nonce === start?.nonce
+    // Drop messages that arrive after the sender's connections have closed.
+    if (known && admitted.left) return false
+    const other =
+      known || admitted === undefined || admitted.left || nowMs - admitted.heardMs > DEAD_MS ? null : admitted
     const hello = {
       ...{ clusterId: '', from: id, to: this.id, name, address, channel: 0, level, incarnation, dial: 1 },
       ...(start === undefined || known ? {} : { life: start }),
     }
     const rival = other === null ? null : { alive: other.aliveFor === start?.nonce }
-    const refusal = this.behind.admit(hello, rival)
+    const refusal = this.handler.admit(hello, rival)
     if (refusal !== null) {
-      const told =
-        LIVES.includes(refusal.code) || (refusal.code === 'removed member' && from !== place.number)
-      if (told) this.datagram(from, REFUSALS, { kind: 'refused', refusal, nonce: start?.nonce })
+      const shouldNotify =
+        INCARNATION_CODES.includes(refusal.code) ||
+        (refusal.code === 'removed member' && from !== place.number)
+      if (shouldNotify) this.datagram(from, REJECTIONS, { kind: 'refused', refusal, nonce: start?.nonce })
       if (refusal.code === 'held' && other !== null && start !== undefined)
         this.datagram(other.number, PINGS, { kind: 'ping', nonce: start.nonce })
       return false
     }
-    if (known) guest.heardMs = nowMs
+    if (known) admitted.heardMs = nowMs
     else
-      this.guests.set(id, {
+      this.admittedById.set(id, {
         number: from,
         nonce: start?.nonce ?? '',
         heardMs: nowMs,
@@ -274,34 +281,34 @@ export class Air {
     this.meets(from, sender)
     if (start !== undefined && !known)
       this.hear({ id, address, incarnation: start.incarnation, nonce: start.nonce, seen: true })
-    if (directory !== null && this.visitors.came(directory, hello)) this.follow(directory, this.id)
+    if (directory !== null && this.unknownMembers.came(directory, hello)) this.follow(directory, this.id)
     return true
   }
 
   private meets(from: number, { id, life }: Sender): void {
-    const before = this.lives.get(from) ?? 0
-    this.lives.set(from, life)
+    const before = this.incarnations.get(from) ?? 0
+    this.incarnations.set(from, life)
     this.ids.set(from, id)
     if (life === before) return
     this.streams.broken(id)
-    this.behind.started(id)
-    this.behind.connected(id)
+    this.handler.started(id)
+    this.handler.connected(id)
   }
 
-  /** Another life of that member counts. */
+  /** Forgets a member's admitted incarnation because it was superseded. */
   turnOut(id: number): void {
-    this.guests.delete(id)
+    this.admittedById.delete(id)
   }
 
-  /** Is this life of a member connected? */
+  /** Returns true if this incarnation of the member is connected. */
   isHere(id: number, nonce: string): boolean {
-    const guest = this.guests.get(id)
-    return guest?.left === false && guest.nonce === nonce
+    const admitted = this.admittedById.get(id)
+    return admitted?.left === false && admitted.nonce === nonce
   }
 
-  /** The process at the other end is gone. */
+  /** Called when the process on node `member` has ended. */
   left(member: number): void {
-    for (const guest of this.guests.values()) guest.left ||= guest.number === member
+    for (const admitted of this.admittedById.values()) admitted.left ||= admitted.number === member
   }
 
   private read(bytes: Uint8Array): void {
@@ -314,8 +321,8 @@ export class Air {
       frame.echoUs < 0 ? Number.NEGATIVE_INFINITY : clock.fromWire(frame.echoUs, place.clock.now())
     if (isStream(frame.kind)) this.streams.receive(frame, bytes)
     else {
-      this.behind.frame(frame)
-      this.behind.received()
+      this.handler.frame(frame)
+      this.handler.received()
     }
   }
 
@@ -327,18 +334,21 @@ export class Air {
     body?: Uint8Array,
     prefix?: Uint8Array,
   ): boolean {
-    const way = this.way(to, channel)
-    return way !== null && this.pen.stamped(way, kind, group, to, body, prefix)
+    const sinkTo = this.sinkTo(to, channel)
+    return sinkTo !== null && this.writer.stamped(sinkTo, kind, group, to, body, prefix)
   }
 
-  /** Where frames to a member go, in order over a connection (`channel`) or not; null: nowhere. */
-  private way(toId: number, channel: number | null): StreamWire | null {
+  /**
+   * Returns a sink for frames to a member, or null if it is unreachable. Frames are ordered if `channel` is
+   * set.
+   */
+  private sinkTo(toId: number, channel: number | null): StreamWire | null {
     const { place } = this
-    const to = this.found(toId)
+    const to = this.locate(toId)
     const down = (): boolean => channel !== null && place.isDown(to!, channel)
     if (to === undefined || down()) return null
     return {
-      push: (head, stamp, body, prefix = NOTHING) => {
+      push: (head, stamp, body, prefix = EMPTY) => {
         if (down()) return false
         const bytes = frameOf(head, stamp, body, prefix)
         const label = labelOf(head.kind, stamp.term, body, prefix)
@@ -350,13 +360,15 @@ export class Air {
     }
   }
 
-  /** Where a member is: if not where it was, perhaps where it is said to be. */
-  private found(id: number): number | undefined {
+  /** Returns a member's node number, trying its advertised address if the usual node is down. */
+  private locate(id: number): number | undefined {
     const usual = this.peers.get(id)
     if (usual === undefined || !this.place.isDown(usual, APPENDS)) return usual
-    const { directory, behind } = this
-    const said = this.whereabouts.dialled(directory!, behind.leader?.() ?? 0).findLast((m) => m.id === id)
-    const elsewhere = numberOfAddress(said?.address ?? '')
+    const { directory, handler: behind } = this
+    const advertised = this.advertisedAddresses
+      .dialled(directory!, behind.leader?.() ?? 0)
+      .findLast((m) => m.id === id)
+    const elsewhere = numberOfAddress(advertised?.address ?? '')
     return elsewhere === 0 || this.place.isDown(elsewhere, APPENDS) ? usual : elsewhere
   }
 
@@ -368,22 +380,22 @@ export class Air {
 
   private from(): { sender: Sender } {
     const { name, address, life, level } = this.place
-    return { sender: { id: this.id, name, address, life, level, start: this.pen.self.life } }
+    return { sender: { id: this.id, name, address, life, level, start: this.writer.self.life } }
   }
 
-  /** What was sent over a connection may not have arrived. */
+  /** Called when a connection breaks. Frames sent on it may have been lost. */
   broken(member: number, channel: number): void {
     if (channel === BULK) this.streams.broken(this.ids.get(member) ?? 0)
   }
 
-  /** A connection that broke stands again. */
+  /** Called when a broken connection is reestablished. */
   connected(member: number, channel: number): void {
     if (channel !== APPENDS) return
-    for (const [id, number] of this.peers) if (number === member) this.behind.connected(id)
+    for (const [id, number] of this.peers) if (number === member) this.handler.connected(id)
   }
 }
 
-const NOBODY: Omit<Behind, 'question'> = {
+const NO_MEMBER_HANDLER: Omit<NetworkHandler, 'question'> = {
   frame: () => {},
   received: () => {},
   stamp: () => {},
@@ -394,7 +406,7 @@ const NOBODY: Omit<Behind, 'question'> = {
   stream: () => ({ code: 'no cluster yet', sentence: 'no member yet' }),
 }
 
-const NOTHING = new Uint8Array(0)
+const EMPTY = new Uint8Array(0)
 
 const frameOf = (head: Head, stamp: Stamp, body: Uint8Array, prefix: Uint8Array): Uint8Array => {
   const bytes = new Uint8Array(HEADER_BYTES + prefix.length + body.length)
@@ -409,7 +421,7 @@ const labelOf = (kind: number, term: number, body: Uint8Array, prefix: Uint8Arra
   if (kind === NOTICE) return [NOTICES, term, 0, 0]
   if (kind === KEEPALIVE) return [KEEPALIVES, term, 0, 0]
   if (isStream(kind))
-    return [kind === STREAM_ACK ? STREAM_ANSWERS : STREAMS, 0, 0, kind === STREAM_CHUNK ? 1 : 0]
+    return [kind === STREAM_ACK ? STREAM_ACKS : STREAMS, 0, 0, kind === STREAM_CHUNK ? 1 : 0]
   const type = raftType(body)
   if (type === MSG_SNAP) return [type, term, 0, 0]
   const info = messageInfo(body)!

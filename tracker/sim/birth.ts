@@ -1,15 +1,15 @@
-// What a simulated cluster is born with: a table small enough to compare often, and settings from the seed.
-// Refuses: to get full; capacity has tests of its own.
+// Bootstrap of a simulated cluster: a small table that is cheap to compare, and settings drawn from the seed.
+// The table never fills up; capacity is tested elsewhere.
 
 import type { Random } from '@skep/testing/random.ts'
 import type { LogStore } from '../replica/log/log.ts'
-import { Birth as Newborn } from '../replica/membership/birth-flow.ts'
-import type { Birth } from '../swarm/entry.ts'
+import { Bootstrap as Newborn } from '../replica/membership/birth-flow.ts'
+import type { BootstrapRecord } from '../swarm/entry.ts'
 import type { Limits } from '../swarm/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/settings.ts'
-import type { Place } from './place.ts'
+import type { NodeEnvironment } from './place.ts'
 
-/** Small, so that a digest is quick; a flood has room. */
+/** Small enough for quick digests, and large enough for a flood. */
 export const LIMITS: Limits = {
   torrents: 1024,
   extensions: 64,
@@ -21,10 +21,10 @@ export const LIMITS: Limits = {
   details: false,
 }
 
-/** The shortest interval there is, for runs in which silent peers expire, seconds. */
+/** The minimum announce interval, for runs in which silent peers expire. */
 const SHORT_INTERVAL_SECONDS = 10
 
-export const drawBirth = (random: Random, expires: boolean): Birth => {
+export const drawBootstrapRecord = (random: Random, expires: boolean): BootstrapRecord => {
   const short = { intervalSeconds: SHORT_INTERVAL_SECONDS, intervalMaxSeconds: SHORT_INTERVAL_SECONDS }
   return {
     clusterId: Buffer.from(random.bytes(16)).toString('hex'),
@@ -37,17 +37,21 @@ export const drawBirth = (random: Random, expires: boolean): Birth => {
   }
 }
 
-/** What a cluster of this level is born with. */
-export const bornAt = ({ hashKey, ...birth }: Birth, clusterId: string, level: number): Birth => ({
+/** Returns the bootstrap record for a cluster at version `level`. */
+export const bootstrapRecordAt = (
+  { hashKey, ...birth }: BootstrapRecord,
+  clusterId: string,
+  level: number,
+): BootstrapRecord => ({
   ...birth,
   clusterId,
   level,
   ...(level < 2 ? {} : { hashKey: hashKey! }),
 })
 
-/** The production's way from an empty disk to a member, in a simulated place. */
-export const birthOf = (
-  place: Place,
+/** Creates the production bootstrap flow for a simulated node. */
+export const simulatedBootstrap = (
+  place: NodeEnvironment,
   log: LogStore,
   ask: (address: string, question: Uint8Array) => Promise<Uint8Array>,
   pause: (ms: number) => Promise<void>,

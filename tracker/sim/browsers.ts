@@ -1,6 +1,6 @@
-// Browsers at a member of a simulated cluster: random joins, completions and goodbyes in swarms of their own,
-// for some seconds of each of its lives. Nobody asks them; what counts is that all members come to the same
-// bytes of them, whoever starts anew, is removed or falls silent. Refuses: sockets, and more than a ring has.
+// Simulated browser peers on one member. For the first seconds of each incarnation, they randomly join,
+// complete and leave their own swarms. Their responses are not checked. The test is that all members reach
+// identical tables despite restarts, removals and failures.
 
 import type { MemberClock } from '@skep/testing/clock.ts'
 import { Random } from '@skep/testing/random.ts'
@@ -14,7 +14,7 @@ import type { Control } from '../threads/state.ts'
 
 const TICK_MS = 200
 const TICKS = 40
-const EACH = 6
+const MAX_CHANGES_PER_TICK = 6
 const SWARMS = 3
 const IDS = 40
 
@@ -40,8 +40,8 @@ export class Browsers {
   private tick(): void {
     const { ring, random } = this
     const { clock, store, control } = this.parts
-    const may = store.level >= WEB_FROM && control.mayAnswer(clock.now())
-    for (let n = may ? random.below(EACH) : 0; n > 0; n--) {
+    const canSubmit = store.level >= WEB_FROM && control.mayAnswer(clock.now())
+    for (let n = canSubmit ? random.below(MAX_CHANGES_PER_TICK) : 0; n > 0; n--) {
       const record = ring.words.subarray(ring.at(ring.tail), ring.at(ring.tail) + RECORD_WORDS)
       record.fill(0)
       if (random.chance(0.02)) record[0] = AWAY
@@ -54,7 +54,7 @@ export class Browsers {
       }
       ring.tail = (ring.tail + 1) | 0
     }
-    if (ring.available() > 0 || may) {
+    if (ring.available() > 0 || canSubmit) {
       ring.publish()
       this.published()
     }

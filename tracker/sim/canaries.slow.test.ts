@@ -1,5 +1,5 @@
-// A simulator that cannot fail shows nothing: each known bug must be found within a bounded number of seeds,
-// by the check that is there for it.
+// Verifies that the simulator detects bugs. Each canary (a deliberately injected bug) must be found within a
+// bounded number of seeds, by the intended check.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,13 +7,13 @@ import type { Fault } from './faults.ts'
 import { CANARIES, type Canary } from './place.ts'
 import { runSeed } from './run.ts'
 
-const SEEDS_MOST = 100
+const MAX_SEEDS = 100
 
 /**
- * What a check says, and, where chance alone would take long, what has to go wrong, how long, among how many,
- * and the first seed.
+ * For each canary, the expected violation. Where random runs would take too long, also the faults, length,
+ * cluster size and first seed to use.
  */
-const FOUND: Record<
+const EXPECTED: Record<
   Canary,
   readonly [
     check: RegExp,
@@ -37,7 +37,7 @@ const FOUND: Record<
   'forgets-votes': [/has two leaders/, ['twice']],
   'skips-entries': [/counted, there are|is missing|should not be/],
   'sends-no-snapshots': [/no progress/, ['isolate', 'members']],
-  // Or its leader never sends again what it believes to be there.
+  // 'no progress' occurs if the leader never resends entries that it considers replicated.
   'welcomes-copies': [/older copy of its disk|copy of m\d|runs from a copy|no progress/, ['rollBack']],
   'follows-copies': [/at the address of a copy/, ['double'], { members: 5, from: 41 }],
   'turns-members-away': [/is told that it was removed, and it was not/],
@@ -45,9 +45,9 @@ const FOUND: Record<
 }
 
 for (const canary of Object.keys(CANARIES) as Canary[])
-  test(`found: ${CANARIES[canary]}`, async () => {
-    const [check, faults = null, { from = 1, ...run } = {}] = FOUND[canary]
-    for (let seed = from; seed < from + SEEDS_MOST; seed++) {
+  test(`detects canary: ${CANARIES[canary]}`, async () => {
+    const [check, faults = null, { from = 1, ...run } = {}] = EXPECTED[canary]
+    for (let seed = from; seed < from + MAX_SEEDS; seed++) {
       const { violation } = await runSeed({
         seed,
         members: 3,
@@ -61,5 +61,5 @@ for (const canary of Object.keys(CANARIES) as Canary[])
       assert.match(violation, check)
       return
     }
-    assert.fail(`${canary} was not found in ${SEEDS_MOST} seeds`)
+    assert.fail(`${canary} was not found in ${MAX_SEEDS} seeds`)
   })

@@ -1,17 +1,17 @@
-// Known bugs, put in on request: wrappers around the parts they spoil. Whoever simulates must find each of
-// them. Refuses: to be anywhere near production.
+// Canaries: deliberately injected bugs that the simulator must detect. Each is a wrapper around the component
+// that it breaks. Production code never uses them.
 
 import type { Random } from '@skep/testing/random.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
 import type { LogBatch, LogStore } from '../replica/log/log.ts'
 import type { Machine } from '../replica/machine.ts'
-import type { Refusal } from '../replica/transport/frame-body.ts'
+import type { Rejection } from '../replica/transport/frame-body.ts'
 import { Announcer, CHANGE, NONE } from '../swarm/announce.ts'
 import { COMPLETED, KIND_MASK, LEAVE, PUT, SEEDER, STARTED, WORD_HASH } from '../swarm/change.ts'
 import type { Store } from '../swarm/store.ts'
 import type { Canary } from './place.ts'
 
-/** skip-fsync: the store says "on disk" before it is. */
+/** skip-fsync: the store acknowledges writes without syncing them. */
 export const canaryDisk = (canary: Canary | null, disk: LogDisk): LogDisk => {
   if (canary !== 'skip-fsync') return disk
   return {
@@ -29,7 +29,9 @@ export const canaryDisk = (canary: Canary | null, disk: LogDisk): LogDisk => {
   }
 }
 
-/** keeps-incarnation: the number is read and not raised. forgets-votes: who was voted for is not written. */
+/**
+ * keeps-incarnation: the incarnation number is never incremented. forgets-votes: the vote is not persisted.
+ */
 export const canaryLog = (canary: Canary | null, log: LogStore): LogStore => {
   if (canary !== 'keeps-incarnation' && canary !== 'forgets-votes') return log
   return new Proxy(log, {
@@ -44,11 +46,11 @@ export const canaryLog = (canary: Canary | null, log: LogStore): LogStore => {
   })
 }
 
-/** welcomes-copies: who should be turned away is remembered like everybody, and let in. */
-export const canaryLife = (canary: Canary | null, refusal: Refusal | null): Refusal | null =>
-  canary === 'welcomes-copies' ? null : refusal
+/** welcomes-copies: incarnations that should be rejected are admitted. */
+export const canaryIncarnation = (canary: Canary | null, rejection: Rejection | null): Rejection | null =>
+  canary === 'welcomes-copies' ? null : rejection
 
-/** Every so many entries. */
+/** Intervals, in entries, at which entries are swapped or skipped. */
 const SWAPPED = 12
 const SKIPPED = 50
 
@@ -67,11 +69,11 @@ export const canaryMachine = (canary: Canary | null, store: Store, machine: Mach
   }
 }
 
-/** apply-out-of-order: of the machine and of whoever watches it. */
+/** apply-out-of-order: wraps both the state machine and its observer. */
 export const canaryOrder = (canary: Canary | null, machine: Machine): Machine =>
   canary === 'apply-out-of-order' ? swapping(machine) : machine
 
-/** All members alike: their tables are equal, and wrong. */
+/** Skips the same entries on all members, so that their tables are equal but wrong. */
 const skipping = (machine: Machine): Machine => ({
   apply: (index, term, data) => {
     if (index % SKIPPED !== 0) machine.apply(index, term, data)
@@ -81,7 +83,7 @@ const skipping = (machine: Machine): Machine => ({
   restore: (chunks) => machine.restore(chunks),
 })
 
-/** Holds an entry back until the next one of the same Ready has been applied. */
+/** Delays an entry until the next one of the same Ready has been applied. */
 const swapping = (machine: Machine): Machine => {
   let held: { index: number; term: number; data: Uint8Array } | null = null
   const release = (): void => {
@@ -106,10 +108,10 @@ const swapping = (machine: Machine): Machine => {
   }
 }
 
-/** Every so many batches that are forwarded. */
+/** One in this many forwarded batches is replaced. */
 const REPEATED = 20
 
-/** sends-old-changes: the section that was sent before, under the number of this one. */
+/** sends-old-changes: sends the previous section's contents under the current batch number. */
 export const canarySections = (canary: Canary | null): ((section: Uint8Array) => Uint8Array) => {
   if (canary !== 'sends-old-changes') return (section) => section
   let before: Uint8Array | null = null
@@ -123,30 +125,33 @@ export const canarySections = (canary: Canary | null): ((section: Uint8Array) =>
   }
 }
 
-/** Of a section: member, incarnation and number. */
+/** Size of a section's member, incarnation and number fields. */
 const NAME_BYTES = 16
 
-/** One dial in so many. */
-const TURNED_AWAY = 0.001
+/** Probability of rejecting a dial. */
+const REJECTION_RATE = 0.001
 
-/** turns-members-away. */
-export const canaryRefusal = (canary: Canary | null, random: Random): Refusal | null =>
-  canary === 'turns-members-away' && random.chance(TURNED_AWAY)
+/** turns-members-away: randomly tells a member that it was removed. */
+export const canaryRejection = (canary: Canary | null, random: Random): Rejection | null =>
+  canary === 'turns-members-away' && random.chance(REJECTION_RATE)
     ? { code: 'removed member', sentence: 'a known bug' }
     : null
 
 export const canaryAnnouncer = (canary: Canary | null, store: Store, seed: number): Announcer =>
-  canary === 'believes-its-table' ? new BelievingAnnouncer(store, seed) : new Announcer(store, seed)
+  canary === 'believes-its-table' ? new TableTrustingAnnouncer(store, seed) : new Announcer(store, seed)
 
-/** believes-its-table: as every front end did once, and followers are behind. */
-class BelievingAnnouncer extends Announcer {
-  override announce(...ask: Parameters<Announcer['announce']>): number {
-    const [words, at] = ask
+/**
+ * believes-its-table: skips changes that look redundant in the local table, which is wrong on a lagging
+ * follower.
+ */
+class TableTrustingAnnouncer extends Announcer {
+  override announce(...args: Parameters<Announcer['announce']>): number {
+    const [words, at] = args
     const word0 = words[at]!
     const plain = word0 & ~(KIND_MASK | COMPLETED | STARTED)
     const asIf = (other: number): number => {
       words[at] = other
-      const what = super.announce(...ask)
+      const what = super.announce(...args)
       words[at] = word0
       return what
     }

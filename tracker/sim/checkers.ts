@@ -1,64 +1,66 @@
-// What must hold in a simulated cluster, whatever happens: one history, equal tables, no answer that is not
-// in it, no answer that has forgotten one given before, no change twice or out of order. Refuses: to stop at
-// the first doubt of its own: it records the first violation and lets whoever drives decide.
+// The simulator's invariant checks. All members must apply one history and hold equal tables. Every response
+// must be consistent with that history and must not be stale. No change may be applied twice or out of order.
+// The first violation is recorded, and the caller decides when to stop.
 
 import { Announcer } from '../swarm/announce.ts'
 import { LEAVE, PUT, SEEDER } from '../swarm/change.ts'
 import { digest, usedBytes } from '../swarm/snapshot.ts'
 import { BUFFER_NAMES, type Store } from '../swarm/store.ts'
 import type { ChangeRing } from '../threads/ring.ts'
-import { type Change, decode, peerName, type Recorded, type Section, Twin } from './history.ts'
+import { type Change, decode, peerName, type Recorded, ReferenceModel, type Section } from './history.ts'
 import type { Witness } from './place.ts'
-import type { Sums } from './tickets.ts'
+import type { ByteTotals } from './tickets.ts'
 import type { Trace } from './trace.ts'
 import { ROLES } from './trace.ts'
 
-/** One thing a client asks for, however often it is sent and to whom. */
+/** One logical client request, across all its retransmissions and recipients. */
 export type Operation = {
   readonly transaction: number
   readonly kind: 'announce' | 'scrape'
-  /** First words of the info_hashes; an announce has one. */
+  /** The first 32-bit word of each info hash. An announce has exactly one. */
   readonly swarms: readonly number[]
   readonly peer: string
   readonly v6: boolean
   readonly leave: boolean
   readonly seeder: boolean
-  /** It is part of a flood: what it asks for need not be stored. */
+  /** True if it is part of a flood, so that it need not be stored. */
   readonly floods?: boolean
-  /** When it was first sent, world milliseconds. */
+  /** Simulation time at which it was first sent. */
   readonly askedMs: number
-  /** When an answer to it first left a member, world milliseconds; Infinity: not yet. */
+  /** Simulation time of its first response, or Infinity if there is none yet. */
   answeredMs: number
-  /** Entries that hold it: more than one if it was sent to several members. */
+  /** Indexes of the entries that contain it. There can be several if it was sent to several members. */
   readonly records: number[]
 }
 
-type Seat = {
-  /** Raft ID; 0: not known yet. */
+type MemberState = {
+  /** Raft member ID, or 0 if it is not known yet. */
   id: number
-  twin: Twin
-  /** How many entries of the history it has applied. */
+  twin: ReferenceModel
+  /** Number of history entries that it has applied. */
   applied: number
   life: number
   store: Store | null
-  /** By sequence number in the ring of this life. */
+  /** Submitted operations, by their sequence number in this incarnation's ring. */
   parked: Map<number, Operation>
 }
-type Life = { readonly number: number; readonly life: number }
+type IncarnationRef = { readonly number: number; readonly life: number }
 
-/** Tables are compared, and counted again, at entries whose index is a multiple of this. */
+/** Tables are compared and recounted at each index that is a multiple of this. */
 const COMPARE_EVERY = 32
 const RECORD_WORDS = 24
-const PEERS_MOST = 1000
+const MAX_PEERS = 1000
 
 export type CheckerOptions = {
-  /** info_hashes, five raw words each. */
+  /** Info hashes, as five raw 32-bit words each. */
   readonly swarms: readonly (readonly number[])[]
-  /** Peers that say nothing expire within the run: the tables may then know fewer than their twins. */
+  /**
+   * True if silent peers expire during the run, so that tables may hold fewer peers than the reference model.
+   */
   readonly expires: boolean
-  /** A peer that was stored lives at least this long, cluster time in milliseconds. */
+  /** Minimum lifetime of a stored peer, in cluster time. */
   readonly lifeMs: number
-  /** What a follower answers may be this old, world milliseconds. */
+  /** Maximum staleness of a follower's response, in simulation time. */
   readonly staleMs: number
   readonly now: () => number
   readonly trace: Trace
@@ -67,38 +69,38 @@ export type CheckerOptions = {
 export class Checkers {
   violation: string | null = null
   answers = 0
-  /** Of a flood, answered and not stored. */
+  /** Number of flood announces that got a response but were not stored. */
   held = 0
-  /** Committed changes heard of. */
+  /** Number of committed changes. */
   changes = 0
   private readonly o: CheckerOptions
-  private readonly seats: Seat[] = []
+  private readonly memberStates: MemberState[] = []
   private readonly history = new Map<number, Recorded>()
   private readonly order: number[] = []
-  private readonly whole = new Twin()
+  private readonly whole = new ReferenceModel()
   private readonly digests = new Map<number, number>()
-  /** Members removed, by the entry that did it. */
+  /** Removed members, with the index of the entry that removed them. */
   private readonly removed: { id: number; index: number }[] = []
   private readonly leaders = new Map<number, number>()
-  /** The newest entry that an answer has shown, whenever that rose. */
+  /** The highest index that any response has reflected, recorded each time it rises. */
   private readonly shown: { ms: number; index: number }[] = [{ ms: Number.NEGATIVE_INFINITY, index: 0 }]
   private answeredTerm = 0
   private readonly operations = new Map<number, Operation>()
-  /** By swarm and peer: announces that were answered, in the order of their first answers. */
-  private readonly told = new Map<string, Operation[]>()
-  private readonly lives = new Map<string, Life>()
+  /** Acknowledged announces by swarm and peer, in the order of their first responses. */
+  private readonly acknowledged = new Map<string, Operation[]>()
+  private readonly incarnations = new Map<string, IncarnationRef>()
   private readonly lastSequence = new Map<string, number>()
   private readonly words = new Int32Array(RECORD_WORDS)
-  private readonly peers = new Uint16Array(9 * PEERS_MOST)
+  private readonly peers = new Uint16Array(9 * MAX_PEERS)
 
   constructor(options: CheckerOptions) {
     this.o = options
   }
 
-  private seat(number: number): Seat {
-    return (this.seats[number - 1] ??= {
+  private memberState(number: number): MemberState {
+    return (this.memberStates[number - 1] ??= {
       id: 0,
-      twin: new Twin(),
+      twin: new ReferenceModel(),
       applied: 0,
       life: 0,
       store: null,
@@ -106,47 +108,52 @@ export class Checkers {
     })
   }
 
-  /** The member has a Raft ID: always the same, and nobody else's. */
+  /** Records a member's Raft ID, and checks that it is stable and unique. */
   identified(number: number, id: number): void {
-    const seat = this.seat(number)
-    if (seat.id !== 0 && seat.id !== id) this.fail(`m${number} was member ${seat.id} and is member ${id} now`)
-    this.seats.forEach((other, i) => {
+    const memberState = this.memberState(number)
+    if (memberState.id !== 0 && memberState.id !== id)
+      this.fail(`m${number} was member ${memberState.id} and is member ${id} now`)
+    this.memberStates.forEach((other, i) => {
       if (other.id === id && i !== number - 1) this.fail(`m${number} and m${i + 1} are both member ${id}`)
     })
-    seat.id = id
+    memberState.id = id
   }
 
   fail(what: string): void {
     this.violation ??= what
   }
 
-  /** Entries with something in them that anybody has applied. */
+  /** Number of non-empty entries that any member has applied. */
   get length(): number {
     return this.order.length
   }
 
-  /** How many of them this member has applied. */
+  /** Returns the number of history entries that a member has applied. */
   appliedBy(number: number): number {
-    return this.seat(number).applied
+    return this.memberState(number).applied
   }
 
   witness(number: number, life: number, store: Store): Witness {
-    const seat = this.seat(number)
-    Object.assign(seat, { life, store, parked: new Map(), twin: new Twin(), applied: 0 })
-    const mine = () => seat.life === life
+    const memberState = this.memberState(number)
+    Object.assign(memberState, { life, store, parked: new Map(), twin: new ReferenceModel(), applied: 0 })
+    const mine = () => memberState.life === life
     return {
-      restored: (index) => mine() && this.restored(seat, index),
+      restored: (index) => mine() && this.restored(memberState, index),
       incarnation: (incarnation) => this.incarnation(number, life, incarnation),
-      applied: (index, term, data) => mine() && this.applied(number, seat, index, term, data),
-      forgot: (id, index) => mine() && this.forgot(seat, id, index),
+      applied: (index, term, data) => mine() && this.applied(number, memberState, index, term, data),
+      forgot: (id, index) => mine() && this.forgot(memberState, id, index),
       role: (role, term, leader) => this.role(number, role, term, leader),
       dismissed: () => {
-        if (!this.wasRemoved(seat.id)) this.fail(`m${number} is told that it was removed, and it was not`)
+        if (!this.wasRemoved(memberState.id))
+          this.fail(`m${number} is told that it was removed, and it was not`)
       },
     }
   }
 
-  /** Of a life that runs from a copied disk: what it does to itself is its own affair. */
+  /**
+   * Returns the observer for a process that runs from a copied disk. It checks only that the copy never
+   * leads.
+   */
   copyWitness(number: number): Witness {
     const nothing = (): void => {}
     return {
@@ -161,32 +168,32 @@ export class Checkers {
     return this.removed.some((r) => r.id === id)
   }
 
-  private restored(seat: Seat, index: number): void {
-    seat.twin = new Twin()
-    seat.applied = 0
+  private restored(memberState: MemberState, index: number): void {
+    memberState.twin = new ReferenceModel()
+    memberState.applied = 0
     const gone = this.removed.filter((r) => r.index <= index)
     for (const at of this.order) {
       if (at > index) break
-      while (gone[0] !== undefined && gone[0].index < at) seat.twin.forget(gone.shift()!.id)
-      seat.twin.apply(this.history.get(at)!)
-      seat.applied++
+      while (gone[0] !== undefined && gone[0].index < at) memberState.twin.forget(gone.shift()!.id)
+      memberState.twin.apply(this.history.get(at)!)
+      memberState.applied++
     }
-    for (const { id } of gone) seat.twin.forget(id)
+    for (const { id } of gone) memberState.twin.forget(id)
   }
 
-  private forgot(seat: Seat, id: number, index: number): void {
-    seat.twin.forget(id)
+  private forgot(memberState: MemberState, id: number, index: number): void {
+    memberState.twin.forget(id)
     if (this.removed.some((r) => r.index === index && r.id === id)) return
     this.removed.push({ id, index })
     this.whole.forget(id)
   }
 
   private incarnation(number: number, life: number, incarnation: number): void {
-    const key = `${this.seat(number).id} ${incarnation}`
-    const other = this.lives.get(key)
+    const key = `${this.memberState(number).id} ${incarnation}`
+    const other = this.incarnations.get(key)
     if (other !== undefined && other.life !== life)
       this.fail(`m${number}: lives ${other.life} and ${life} share incarnation ${incarnation}`)
-    this.lives.set(key, { number, life })
+    this.incarnations.set(key, { number, life })
   }
 
   private role(number: number, role: string, term: number, leader: number): void {
@@ -198,9 +205,15 @@ export class Checkers {
     this.leaders.set(term, number)
   }
 
-  private applied(number: number, seat: Seat, index: number, term: number, data: Uint8Array): void {
+  private applied(
+    number: number,
+    memberState: MemberState,
+    index: number,
+    term: number,
+    data: Uint8Array,
+  ): void {
     let entry = this.history.get(index)
-    const next = this.order[seat.applied]
+    const next = this.order[memberState.applied]
     if (entry === undefined && next === undefined) {
       entry = decode(index, term, data)
       this.history.set(index, entry)
@@ -216,17 +229,17 @@ export class Checkers {
           `entry ${index} is of term ${mine.term} on m${number}, of term ${entry.term} on others: they differ`,
         )
     }
-    seat.applied++
-    seat.twin.apply(entry)
+    memberState.applied++
+    memberState.twin.apply(entry)
     this.o.trace.note(number, 'apply', index, term, entry.crc)
-    if (index % COMPARE_EVERY === 0) this.compare(number, seat, index)
+    if (index % COMPARE_EVERY === 0) this.compare(number, memberState, index)
   }
 
-  /** A change has become part of the history. */
+  /** Checks a change that has been committed. */
   private heard(entry: Recorded, section: Section, change: Change): void {
     this.changes++
     const { sequence } = change
-    const life = this.lives.get(`${section.member} ${section.incarnation}`)
+    const life = this.incarnations.get(`${section.member} ${section.incarnation}`)
     if (life === undefined) {
       this.fail(`entry ${entry.index}: nobody has that incarnation`)
       return
@@ -239,51 +252,55 @@ export class Checkers {
           'a stale proposal undoes a later one',
       )
     this.lastSequence.set(name, sequence)
-    const operation = this.seat(life.number).life === life.life ? this.parkedOf(life, sequence) : null
+    const operation =
+      this.memberState(life.number).life === life.life ? this.operationOf(life, sequence) : null
     if (operation === undefined) this.fail(`entry ${entry.index}: nobody asked for change ${sequence}`)
     operation?.records.push(entry.index)
   }
 
-  private parkedOf(life: Life, sequence: number): Operation | undefined {
-    return this.seat(life.number).parked.get(sequence)
+  private operationOf(life: IncarnationRef, sequence: number): Operation | undefined {
+    return this.memberState(life.number).parked.get(sequence)
   }
 
-  /** Tables of members that have applied as much are equal, and hold what a slow recount says. */
-  private compare(number: number, seat: Seat, index: number): void {
-    const mine = digest(seat.store!)
+  /** Checks that the table matches other members' at this index and agrees with the reference model. */
+  private compare(number: number, memberState: MemberState, index: number): void {
+    const mine = digest(memberState.store!)
     const other = this.digests.get(index)
     this.digests.set(index, mine)
     this.o.trace.note(number, 'digest', index, mine)
     if (other !== undefined && other !== mine)
       this.fail(`tables differ at entry ${index}: m${number} has other bytes than those before it`)
-    this.recount(number, seat)
+    this.recount(number, memberState)
   }
 
-  private recount(number: number, seat: Seat): void {
-    const announcer = new Announcer(seat.store!, 1)
+  private recount(number: number, memberState: MemberState): void {
+    const announcer = new Announcer(memberState.store!, 1)
     const { words, peers } = this
     for (const swarm of this.o.swarms) {
       words.fill(0)
       words[0] = PUT | SEEDER | (1 << 16)
       words[1] = 0x01010101
       words.set(swarm, 5)
-      announcer.answer(words, 0, PEERS_MOST, 3, peers, 0)
+      announcer.answer(words, 0, MAX_PEERS, 3, peers, 0)
       const there = [...names4(peers, 0, announcer.count4), ...names6(peers, announcer.count4 * 3, announcer)]
       const counts = { seeders: announcer.seeders, leechers: announcer.leechers }
-      const fault = this.differs(seat.twin, swarm[0]!, there, counts, null)
-      if (fault !== null) this.fail(`m${number} at entry ${seat.twin.index}: ${fault}`)
+      const mismatch = this.differs(memberState.twin, swarm[0]!, there, counts, null)
+      if (mismatch !== null) this.fail(`m${number} at entry ${memberState.twin.index}: ${mismatch}`)
     }
-    const fault = this.o.expires ? null : seat.twin.account.fault(seat.store!)
-    if (fault !== null) this.fail(`m${number} at entry ${seat.twin.index}: ${fault}`)
+    const mismatch = this.o.expires ? null : memberState.twin.account.fault(memberState.store!)
+    if (mismatch !== null) this.fail(`m${number} at entry ${memberState.twin.index}: ${mismatch}`)
   }
 
-  /** What an answer or a table says of a swarm, held against the slow twin; null: it is right. */
+  /**
+   * Compares a swarm's peers and counts with the reference model. Returns the difference, or null if they
+   * agree.
+   */
   private differs(
-    twin: Twin,
+    twin: ReferenceModel,
     swarm: number,
     there: readonly string[] | null,
     counts: { seeders: number; leechers: number },
-    asker: Operation | null,
+    requester: Operation | null,
   ): string | null {
     const wanted = twin.model.swarms.get(String(swarm))?.peers ?? new Map<string, { v6: boolean }>()
     if (there !== null) {
@@ -291,7 +308,7 @@ export class Checkers {
       if (set.size !== there.length) return 'a peer is there twice'
       for (const peer of there) if (!wanted.has(peer)) return `${peer} is there and should not be`
       for (const [peer, { v6 }] of wanted) {
-        if (set.has(peer) || peer === asker?.peer || (asker !== null && asker.v6 !== v6)) continue
+        if (set.has(peer) || peer === requester?.peer || (requester !== null && requester.v6 !== v6)) continue
         const last = twin.last.get(`${swarm} ${peer}`)!
         if (!this.o.expires || twin.timeMs - last.timeMs < this.o.lifeMs) return `${peer} is missing`
       }
@@ -305,14 +322,17 @@ export class Checkers {
     )
   }
 
-  /** A client begins to ask. */
+  /** Registers a new client operation. */
   asks(operation: Omit<Operation, 'askedMs' | 'answeredMs' | 'records'>): Operation {
     const whole = { ...operation, askedMs: this.o.now(), answeredMs: Number.POSITIVE_INFINITY, records: [] }
     this.operations.set(whole.transaction, whole)
     return whole
   }
 
-  /** Requests of a front end became changes; `transactions` by slot. */
+  /**
+   * Records the requests that a front end has turned into changes. `transactions` maps ring slots to
+   * transaction IDs.
+   */
   parked(
     number: number,
     ring: ChangeRing,
@@ -320,7 +340,7 @@ export class Checkers {
     from: number,
     end: number,
   ): void {
-    const seat = this.seat(number)
+    const memberState = this.memberState(number)
     for (let sequence = from; sequence < end; sequence++) {
       const operation = this.operations.get(transactions(sequence & ring.mask))
       if (operation === undefined) {
@@ -332,11 +352,11 @@ export class Checkers {
       const seeder = (ring.words[at]! & SEEDER) !== 0
       if (leave !== operation.leave || (!leave && seeder !== operation.seeder))
         this.fail(`m${number} made another change of #${operation.transaction} than was asked for`)
-      seat.parked.set(sequence, operation)
+      memberState.parked.set(sequence, operation)
     }
   }
 
-  /** The newest entry that any answer had shown by then. */
+  /** Returns the highest index that any response had reflected by `ms`. */
   private shownBy(ms: number): number {
     let at = this.shown.length - 1
     while (this.shown[at]!.ms > ms) at--
@@ -351,7 +371,7 @@ export class Checkers {
     else this.shown.push({ ms, index })
   }
 
-  /** An answer leaves a member; `term`: in which it leads, 0: it follows. */
+  /** Checks a response as it leaves a member. `term` is the member's term if it leads, otherwise 0. */
   answer(number: number, term: number, bytes: Uint8Array): void {
     const b = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     const action = b.readUInt32BE(0)
@@ -361,7 +381,7 @@ export class Checkers {
       this.fail(`m${number} answers what nobody asked`)
       return
     }
-    const { twin } = this.seat(number)
+    const { twin } = this.memberState(number)
     const name = `m${number} answered #${operation.transaction} as of entry ${twin.index}`
     this.answers++
     if (term > 0) {
@@ -369,7 +389,7 @@ export class Checkers {
         this.fail(`${name} in term ${term}, after an answer in term ${this.answeredTerm}`)
       this.answeredTerm = Math.max(this.answeredTerm, term)
     }
-    // A leader knows all that was answered before it was asked; a follower may lag by a lease.
+    // A leader must reflect everything acknowledged before the request. A follower may lag by one lease.
     const since = term > 0 ? operation.askedMs : Math.min(operation.askedMs, this.o.now() - this.o.staleMs)
     if (twin.index < this.shownBy(since))
       this.fail(
@@ -380,11 +400,11 @@ export class Checkers {
     operation.answeredMs = Math.min(operation.answeredMs, this.o.now())
   }
 
-  private announced(name: string, twin: Twin, operation: Operation, b: Buffer): void {
+  private announced(name: string, twin: ReferenceModel, operation: Operation, b: Buffer): void {
     const swarm = operation.swarms[0]!
     const last = twin.last.get(`${swarm} ${operation.peer}`)
-    // Not simply its last change: a copy of an older request, through another member, may have moved the peer
-    // back.
+    // Use the model's state, not the peer's last change: a duplicate of an older request through another
+    // member may have reverted it.
     const peer = twin.model.swarms.get(String(swarm))?.peers.get(operation.peer)
     const holds = operation.leave
       ? peer === undefined || this.o.expires
@@ -395,32 +415,32 @@ export class Checkers {
       return
     }
     if (!holds && !heard) this.fail(`${name}: its change is not in the history up to there`)
-    if (!heard) this.undone(name, twin, operation)
-    if (operation.answeredMs === Number.POSITIVE_INFINITY) this.tell(operation)
+    if (!heard) this.checkNotOverridden(name, twin, operation)
+    if (operation.answeredMs === Number.POSITIVE_INFINITY) this.recordAcknowledged(operation)
     if (last !== undefined) this.shows(last.index)
     const counts = { leechers: b.readUInt32BE(12), seeders: b.readUInt32BE(16) }
     const halves = new Uint16Array(b.buffer.slice(b.byteOffset + 20, b.byteOffset + b.length))
     const peers = operation.v6
       ? names6(halves, 0, { count6: (b.length - 20) / 18 })
       : names4(halves, 0, (b.length - 20) / 6)
-    const fault = this.differs(twin, swarm, operation.leave ? null : peers, counts, operation)
-    if (fault !== null) this.fail(`${name}: ${fault}`)
+    const mismatch = this.differs(twin, swarm, operation.leave ? null : peers, counts, operation)
+    if (mismatch !== null) this.fail(`${name}: ${mismatch}`)
     if (peers.includes(operation.peer)) this.fail(`${name}: the asker is told of itself`)
   }
 
-  private tell(operation: Operation): void {
+  private recordAcknowledged(operation: Operation): void {
     const key = `${operation.swarms[0]} ${operation.peer}`
-    const told = this.told.get(key)
-    if (told === undefined) this.told.set(key, [operation])
-    else told.push(operation)
+    const acknowledged = this.acknowledged.get(key)
+    if (acknowledged === undefined) this.acknowledged.set(key, [operation])
+    else acknowledged.push(operation)
   }
 
   /**
-   * Answered without a change of its own: then nothing that this peer was told before it asked may come later
-   * in the history and make something else of it.
+   * Checks an announce that was acknowledged without a change of its own. No previously acknowledged change
+   * of this peer may be applied later and override it.
    */
-  private undone(name: string, twin: Twin, operation: Operation): void {
-    const before = this.told
+  private checkNotOverridden(name: string, twin: ReferenceModel, operation: Operation): void {
+    const before = this.acknowledged
       .get(`${operation.swarms[0]} ${operation.peer}`)
       ?.findLast(({ answeredMs, records }) => answeredMs < operation.askedMs && records.length > 0)
     if (before === undefined) return
@@ -433,36 +453,43 @@ export class Checkers {
       )
   }
 
-  private scraped(name: string, twin: Twin, operation: Operation, b: Buffer): void {
+  private scraped(name: string, twin: ReferenceModel, operation: Operation, b: Buffer): void {
     operation.swarms.forEach((swarm, i) => {
       const at = 8 + 12 * i
       const counts = { seeders: b.readUInt32BE(at), leechers: b.readUInt32BE(at + 8) }
-      const fault = this.differs(twin, swarm, null, counts, null)
-      if (fault !== null) this.fail(`${name}: ${fault}`)
+      const mismatch = this.differs(twin, swarm, null, counts, null)
+      if (mismatch !== null) this.fail(`${name}: ${mismatch}`)
       const completed = twin.model.counts(String(swarm)).completed
       if (!this.o.expires && b.readUInt32BE(at + 4) !== completed)
         this.fail(`${name}: ${b.readUInt32BE(at + 4)} completed, there are ${completed}`)
     })
   }
 
-  /** When all is calm: these members have the whole history, and one table. `told`: of the ticket's bytes. */
-  final(numbers: readonly number[], told: Sums): void {
+  /**
+   * Final check after healing: these members have the whole history and identical tables. The second argument
+   * is the passkey's acknowledged byte counts.
+   */
+  final(numbers: readonly number[], acknowledged: ByteTotals): void {
     const { down, up } = this.whole.account.sums
-    if (!this.o.expires && (down < told.down || up < told.up))
-      this.fail(`the ticket has ${down} and ${up} bytes, clients were told ${told.down} and ${told.up}`)
+    if (!this.o.expires && (down < acknowledged.down || up < acknowledged.up))
+      this.fail(
+        `the ticket has ${down} and ${up} bytes, clients were told ${acknowledged.down} and ${acknowledged.up}`,
+      )
     for (const number of numbers) {
-      const seat = this.seat(number)
-      if (seat.applied !== this.order.length)
-        this.fail(`m${number} has applied ${seat.applied} of ${this.order.length} entries`)
-      this.recount(number, seat)
-      const first = this.seat(numbers[0]!).store!
-      if (digest(seat.store!) !== digest(first))
-        this.fail(`tables differ at the end: m${numbers[0]} and m${number} ${difference(first, seat.store!)}`)
+      const memberState = this.memberState(number)
+      if (memberState.applied !== this.order.length)
+        this.fail(`m${number} has applied ${memberState.applied} of ${this.order.length} entries`)
+      this.recount(number, memberState)
+      const first = this.memberState(numbers[0]!).store!
+      if (digest(memberState.store!) !== digest(first))
+        this.fail(
+          `tables differ at the end: m${numbers[0]} and m${number} ${difference(first, memberState.store!)}`,
+        )
     }
   }
 }
 
-/** Where two tables are not the same, for people. */
+/** Describes the first difference between two tables. */
 const difference = (a: Store, b: Store): string => {
   const [usedA, usedB] = [usedBytes(a), usedBytes(b)]
   for (const [i, name] of BUFFER_NAMES.entries()) {

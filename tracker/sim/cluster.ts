@@ -1,6 +1,5 @@
-// A cluster in one thread: members in front of virtual disks, between them a network that obeys a seed,
-// clients around them. It only ever does what it is told to: faults.ts says what goes wrong, workload.ts what
-// is asked. Refuses: real time, and to repair what a checker has found.
+// A simulated cluster in one thread and in virtual time: members with virtual disks, a seeded network, and
+// clients. It provides the operations; faults.ts injects the failures and workload.ts generates the requests.
 
 import { MemberClock, VirtualClock } from '@skep/testing/clock.ts'
 import { type Crash, type DiskFault, VirtualDisk } from '@skep/testing/disk.ts'
@@ -8,17 +7,17 @@ import { CALM, Network } from '@skep/testing/network.ts'
 import { Random } from '@skep/testing/random.ts'
 import { leaseMs } from '../replica/leadership/lease.ts'
 import { KEEPALIVE_TICKS } from '../replica/member-wiring.ts'
-import { BirthRefused } from '../replica/membership/birth-flow.ts'
-import { LifeRefused } from '../replica/membership/lives.ts'
-import type { Request } from '../replica/membership/requests.ts'
+import { BootstrapError } from '../replica/membership/birth-flow.ts'
+import { IncarnationRejected } from '../replica/membership/lives.ts'
+import type { MembershipRequest } from '../replica/membership/requests.ts'
 import { BULK } from '../replica/transport/transport.ts'
-import type { Birth } from '../swarm/entry.ts'
+import type { BootstrapRecord } from '../swarm/entry.ts'
 import { allocate } from '../swarm/layout.ts'
 import { Store } from '../swarm/store.ts'
 import { producerBuffers } from '../threads/producer.ts'
 import { Control, controlBuffer } from '../threads/state.ts'
 import { addressOfMember } from './air.ts'
-import { bornAt, drawBirth, LIMITS } from './birth.ts'
+import { bootstrapRecordAt, drawBootstrapRecord, LIMITS } from './birth.ts'
 import { canaryDisk } from './canaries.ts'
 import { Checkers } from './checkers.ts'
 import { Connections } from './connections.ts'
@@ -26,21 +25,21 @@ import { simulatedLogDisk } from './disk.ts'
 import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
 import { type Frame, KEEPALIVE_MS, type Member, MISSED } from './place.ts'
 import { Restores } from './restores.ts'
-import type { ClusterOptions, Seat } from './seat.ts'
-import { Tickets } from './tickets.ts'
+import type { ClusterOptions, SimulatedNode } from './seat.ts'
+import { SimulatedPasskey } from './tickets.ts'
 import { DISK_FAULTS, Trace } from './trace.ts'
 import { drawUpgrade, levelAt } from './upgrade.ts'
-import { Client, type Speaker, speakerOf, type WorkloadWorld } from './workload.ts'
+import { Client, clientOfTransaction, type SimulatedClient, type WorkloadWorld } from './workload.ts'
 
-const PARKED_MOST = 64
-const TOUCHES_MOST = 256
-/** Replicas ever started, at most: IDs of clients and seats do not meet. */
-const SEATS_MOST = 16
-/** Numbers of clients begin behind those of members. */
+const MAX_PENDING_COMMITS = 64
+const MAX_QUEUED_REFRESHES = 256
+/** Maximum number of nodes ever created. It is below the first client number. */
+const MAX_NODES = 16
+/** Offset of the clients' network numbers, which follow those of the members. */
 const CLIENTS_FROM = 1000
 const INTERNET = { delayMs: 1, jitterMs: 4, loss: 0.01, repeat: 0.01, reorder: 0.2 }
-/** A process that ended by itself, or stopped as it was told, is started again after this, milliseconds. */
-const AGAIN_MS = 1000
+/** Delay before a process that has exited or stopped is restarted. */
+const RESTART_DELAY_MS = 1000
 
 export class Cluster {
   readonly clock = new VirtualClock()
@@ -49,19 +48,19 @@ export class Cluster {
   readonly checkers: Checkers
   readonly connections: Connections
   readonly clients: readonly Client[]
-  /** By their numbers, which are above those of clients. */
-  readonly crowds = new Map<number, Speaker>()
+  /** Flood clients by number. Their numbers follow those of the regular clients. */
+  readonly crowds = new Map<number, SimulatedClient>()
   readonly infoHashes: readonly Uint8Array[]
   readonly world: WorkloadWorld
-  readonly seats: Seat[] = []
+  readonly seats: SimulatedNode[] = []
   readonly restores = new Restores()
-  readonly tickets = new Tickets()
-  /** Something asynchronous goes on: to be let run before time passes. */
+  readonly tickets = new SimulatedPasskey()
+  /** True if asynchronous work is pending, which must run before time advances. */
   stirred = false
-  /** Nobody is to be stopped for an upgrade now. */
+  /** If true, upgrade restarts are postponed. */
   quiet = false
   private readonly o: ClusterOptions
-  private readonly birth: Birth
+  private readonly bootstrap: BootstrapRecord
   private readonly initial: readonly { readonly name: string; readonly address: string }[]
   private readonly internet: Network<() => void>
   private readonly seedsOfMembers: Random
@@ -74,12 +73,12 @@ export class Cluster {
     const numbers = Array.from({ length: options.members }, (_, i) => i + 1)
     this.initial = numbers.map((n) => ({ name: nameOf(n), address: addressOfMember(n) }))
     this.infoHashes = Array.from({ length: options.swarms }, () => random.bytes(20))
-    this.birth = drawBirth(random, options.expires)
+    this.bootstrap = drawBootstrapRecord(random, options.expires)
     this.checkers = new Checkers({
       swarms: this.infoHashes.map((hash) => [...new Int32Array(hash.buffer)]),
       expires: options.expires,
-      lifeMs: 2 * this.birth.settings.intervalMaxSeconds * 1000,
-      // A lease as the slowest clock counts it.
+      lifeMs: 2 * this.bootstrap.settings.intervalMaxSeconds * 1000,
+      // The lease duration as measured by the slowest clock.
       staleMs: leaseMs(KEEPALIVE_TICKS * MISSED, KEEPALIVE_MS / KEEPALIVE_TICKS) * (1 + 1.1 * options.drift),
       now: () => clock.now(),
       trace: this.trace,
@@ -107,14 +106,14 @@ export class Cluster {
     })
   }
 
-  /** `copy`: of a disk, to begin with. Null: there is no room. */
-  addSeat(name: string, joins: boolean, copy: VirtualDisk | null = null): Seat | null {
-    if (this.seats.length >= SEATS_MOST) return null
+  /** Adds a node, optionally with a copy of the disk `copy`. Returns null if the node limit is reached. */
+  addSeat(name: string, joins: boolean, copy: VirtualDisk | null = null): SimulatedNode | null {
+    if (this.seats.length >= MAX_NODES) return null
     const number = this.seats.length + 1
     const clock = this.drawClock()
     const time = this.diskTime(() => seat)
     const disk = copy?.copy(time) ?? new VirtualDisk(time, this.random.fork(), this.o.pace)
-    const seat: Seat = {
+    const seat: SimulatedNode = {
       number,
       name,
       joins,
@@ -123,7 +122,7 @@ export class Cluster {
       member: null,
       frontEnd: null,
       life: 0,
-      // A copy may be of what the newest version wrote.
+      // A copy runs the newest version, which may have written its disk.
       upgradedMs: copy === null ? drawUpgrade(this.random, this.o.upgrades, joins) : 0,
       lost: false,
       ending: false,
@@ -137,11 +136,11 @@ export class Cluster {
   }
 
   private upgrade(number: number): void {
-    if (this.quiet) this.clock.after(AGAIN_MS, () => this.upgrade(number))
+    if (this.quiet) this.clock.after(RESTART_DELAY_MS, () => this.upgrade(number))
     else this.finish(number)
   }
 
-  /** A new replica asks the members to let it in; under a lost one's name it is to replace it. */
+  /** Starts a new replica that joins the cluster. With a lost member's name, it replaces that member. */
   join(name: string): void {
     const seat = this.addSeat(name, true)
     if (seat === null) return
@@ -149,14 +148,17 @@ export class Cluster {
     this.start(seat.number)
   }
 
-  /** Each machine's clock begins somewhere, and is a little fast or slow. */
+  /** Creates a node's clock with a random origin and drift. */
   private drawClock(): MemberClock {
     const { random, o } = this
     return new MemberClock(this.clock, random.below(2 ** 20), 1 + o.drift * (2 * random.unit() - 1))
   }
 
-  /** A disk works while its process stands still; that its work is done is seen later. */
-  private diskTime(seat: () => Seat) {
+  /**
+   * Returns the clock for a node's disk. The disk keeps working while the process is paused, but completions
+   * are delivered only when it resumes.
+   */
+  private diskTime(seat: () => SimulatedNode) {
     return {
       now: () => this.clock.now(),
       cancel: () => {},
@@ -176,8 +178,8 @@ export class Cluster {
     return {
       ...{ clock: this.clock, checkers: this.checkers, tickets: this.tickets },
       random: this.random.fork(),
-      // Some have the address of a copy beside its original, too.
-      members: () => [...this.members(), ...this.seats.filter(isDouble).map((s) => s.number)],
+      // Clients may also reach a copy that runs alongside its original.
+      members: () => [...this.members(), ...this.seats.filter(isRunningCopy).map((s) => s.number)],
       send: (client: number, member: number, from: Endpoint, bytes: Uint8Array) =>
         this.internet.send(CLIENTS_FROM + client, member, () =>
           this.request(client, member, { from, bytes }),
@@ -185,13 +187,13 @@ export class Cluster {
     }
   }
 
-  /** Everybody starts. */
+  /** Starts all members and clients. */
   begin(): void {
     for (const { number } of this.seats) this.start(number)
     for (const client of this.clients) client.begin()
   }
 
-  /** One event, and all that follows from it at the same moment. False: nothing will ever happen again. */
+  /** Runs one event and the asynchronous work that it triggers. Returns false if no events remain. */
   async step(): Promise<boolean> {
     const more = this.clock.step()
     if (this.stirred) {
@@ -220,35 +222,35 @@ export class Cluster {
     this.whenAwake(seat, () => frontEnd.receive(datagram))
   }
 
-  private answered(seat: Seat, to: Endpoint, bytes: Uint8Array): void {
+  private onResponse(seat: SimulatedNode, to: Endpoint, bytes: Uint8Array): void {
     const { member, number } = seat
     if (member === null) return
-    // Anybody may say who is there; what it knows of swarms is another matter.
+    // A copy may respond to connects, but never to announces (action 1) or scrapes (action 2).
     const view = new DataView(bytes.buffer, bytes.byteOffset)
     const [action, transaction] = [view.getUint32(0), view.getUint32(4)]
     if (seat.copied && [1, 2].includes(action)) this.checkers.fail(`m${number} runs from a copy and answers`)
-    const client = speakerOf(transaction)
+    const client = clientOfTransaction(transaction)
     this.trace.note(number, 'answer', client, action, transaction, member.applied)
     this.checkers.answer(number, member.leads ? member.term : 0, bytes)
     const speaker = this.clients[client - 1] ?? this.crowds.get(client)!
     this.internet.send(number, CLIENTS_FROM + client, () => speaker.receive(number, to, bytes))
   }
 
-  private whenAwake(seat: Seat, run: () => void): void {
+  private whenAwake(seat: SimulatedNode, run: () => void): void {
     if (seat.clock.standing) seat.waiting.push(run)
     else run()
   }
 
-  seat(number: number): Seat {
+  seat(number: number): SimulatedNode {
     return this.seats[number - 1]!
   }
 
-  /** Members whose process runs (or stands still). */
+  /** Returns the nodes whose process is running or paused. */
   running(): number[] {
     return this.seats.filter((s) => s.member !== null).map((s) => s.number)
   }
 
-  /** Members of the cluster now, as its leader knows them, that may still come back. */
+  /** Returns the current members according to the leader, excluding those that are permanently lost. */
   members(): number[] {
     const leader = this.leader()
     const all = leader === 0 ? this.living() : this.seat(leader).member!.others
@@ -258,26 +260,26 @@ export class Cluster {
     return all.filter((n) => !this.seat(n).lost)
   }
 
-  /** Whom a client may ask: what a name server would say. */
+  /** Returns the addresses of all members except one, as DNS would. */
   private addresses(but: number): string[] {
     return this.members()
       .filter((n) => n !== but)
       .map(addressOfMember)
   }
 
-  /** Requests that wait for their change to be decided, anywhere. */
+  /** Returns the number of requests on all nodes that are waiting for a commit. */
   parked(): number {
     return this.seats.reduce((sum, s) => sum + (s.frontEnd?.parked ?? 0), 0)
   }
 
-  /** Replicas whose disk is still there, members or not. */
+  /** Returns the nodes that still have their disk, members or not, excluding copies. */
   living(): number[] {
     return this.seats.filter((s) => !s.lost && s.copyOf === 0).map((s) => s.number)
   }
 
-  /** Who leads in the newest term; 0: nobody. */
+  /** Returns the node that leads in the highest term, or 0 if there is none. */
   leader(): number {
-    let best: Seat | null = null
+    let best: SimulatedNode | null = null
     for (const s of this.seats)
       if (s.member?.leads && (best === null || s.member.term > best.member!.term)) best = s
     return best?.number ?? 0
@@ -291,14 +293,14 @@ export class Cluster {
     trace.note(number, 'start', life)
     const store = new Store(allocate(LIMITS, true))
     const control = new Control(controlBuffer())
-    control.setIntervalSeconds(this.birth.settings.intervalSeconds)
-    const producer = producerBuffers(PARKED_MOST, TOUCHES_MOST)
+    control.setIntervalSeconds(this.bootstrap.settings.intervalSeconds)
+    const producer = producerBuffers(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES)
     const { clock } = seat
     const mine = (): boolean => seat.life === life && seat.member !== null
     const frontEnd = new FrontEnd({
       ...{ clock, store, control, producer, canary: o.canary, changesPerSecond: o.changesPerSecond },
       seed: this.seedsOfMembers.word() | 0,
-      answered: (to, bytes) => this.answered(seat, to, bytes),
+      answered: (to, bytes) => this.onResponse(seat, to, bytes),
       parked: (...of) => this.checkers.parked(number, ...of),
       published: () => seat.member?.wake(),
     })
@@ -314,7 +316,7 @@ export class Cluster {
       join: seat.joins ? this.addresses(number) : null,
       maxVoters: o.maxVoters,
       level: levelAt(seat.upgradedMs, this.clock.now()),
-      birth: (clusterId, level) => bornAt(this.birth, clusterId, level),
+      birth: (clusterId, level) => bootstrapRecordAt(this.bootstrap, clusterId, level),
       identified: (id) => mine() && !seat.copied && this.checkers.identified(number, id),
       core: o.core,
       clock,
@@ -340,20 +342,21 @@ export class Cluster {
         if (!mine()) return
         trace.note(number, 'stopped')
         this.down(seat, 'process')
-        this.clock.after(AGAIN_MS, () => this.start(number))
+        this.clock.after(RESTART_DELAY_MS, () => this.start(number))
       },
     })
   }
 
-  private ended(seat: Seat, error: unknown, bug: boolean): void {
-    const gone = error instanceof BirthRefused ? /^member (\d+) .* was removed by/.exec(error.message) : null
+  private ended(seat: SimulatedNode, error: unknown, bug: boolean): void {
+    const gone =
+      error instanceof BootstrapError ? /^member (\d+) .* was removed by/.exec(error.message) : null
     if (gone !== null && this.checkers.wasRemoved(Number(gone[1]))) {
       this.trace.note(seat.number, 'gone')
       this.down(seat, 'process')
       seat.lost = true
       return
     }
-    if (error instanceof LifeRefused && (seat.copied || this.o.canary !== null)) {
+    if (error instanceof IncarnationRejected && (seat.copied || this.o.canary !== null)) {
       this.trace.note(seat.number, 'refused')
       this.down(seat, 'process')
       seat.lost = true
@@ -366,12 +369,10 @@ export class Cluster {
     }
     this.trace.note(seat.number, 'exit')
     this.down(seat, 'process')
-    this.clock.after(AGAIN_MS, () => this.start(seat.number))
+    this.clock.after(RESTART_DELAY_MS, () => this.start(seat.number))
   }
 
-  /**
-   * Its process is told to stop in good order, as before an upgrade, and started again a moment after it has.
-   */
+  /** Stops a node gracefully, as for an upgrade. It is restarted shortly after it has stopped. */
   finish(number: number): void {
     const { member } = this.seat(number)
     if (member === null) return
@@ -381,7 +382,7 @@ export class Cluster {
     this.stirred = true
   }
 
-  /** Its process is gone; `power`: the machine too. */
+  /** Crashes a node's process, or its whole machine with `power`. */
   crash(number: number, how: Crash): void {
     const seat = this.seat(number)
     if (seat.member === null) return
@@ -389,8 +390,8 @@ export class Cluster {
     this.down(seat, how)
   }
 
-  /** Nothing is left of its process. */
-  down(seat: Seat, how: Crash): void {
+  /** Tears down a node's process and simulates the crash on its disk. */
+  down(seat: SimulatedNode, how: Crash): void {
     seat.member?.stop()
     seat.member = null
     seat.ending = false
@@ -404,12 +405,12 @@ export class Cluster {
     seat.disk = seat.disk.crash(how)
     this.stirred = true
     seat.clock.clear()
-    // A machine that comes up again counts its time from somewhere else.
+    // After a reboot, the monotonic clock has a new origin.
     if (how === 'power') seat.clock = this.drawClock()
     else if (seat.clock.standing) seat.clock.goOn()
   }
 
-  /** The disk is gone: the member never comes back under its ID. */
+  /** Destroys a node's disk, so that the member never returns under its ID. */
   loseDisk(number: number): void {
     const seat = this.seat(number)
     this.trace.note(number, 'lostDisk')
@@ -417,8 +418,8 @@ export class Cluster {
     seat.lost = true
   }
 
-  /** The leader is asked to change who is a member, or who leads. */
-  change(request: Request): void {
+  /** Sends a membership or leadership request to the leader. */
+  change(request: MembershipRequest): void {
     const leader = this.leader()
     if (leader === 0) return
     this.seat(leader).member!.change(request)
@@ -474,7 +475,7 @@ export class Cluster {
     this.trace.note(from, 'clog', to, ms)
   }
 
-  /** The world as it was before anything went wrong; who is down comes up. */
+  /** Clears all faults, stops all copies and restarts the stopped nodes. */
   heal(): void {
     this.trace.note(0, 'heal')
     this.connections.network.heal()
@@ -490,11 +491,11 @@ export class Cluster {
     }
   }
 
-  /** Ends every process, so that nothing is left of this world in the core. */
+  /** Stops all members, to free their groups in the shared Raft core. */
   end(): void {
     for (const seat of this.seats) seat.member?.stop()
   }
 }
 
-const isDouble = (s: Seat): boolean => s.copyOf !== 0 && !s.lost
+const isRunningCopy = (s: SimulatedNode): boolean => s.copyOf !== 0 && !s.lost
 const nameOf = (number: number): string => `r${number}`

@@ -1,6 +1,5 @@
-// The network between simulated members: datagrams, and connections that end with the first message they lose
-// or with the process at either end, are dialled anew until they stand, and carry nothing meanwhile. Refuses:
-// to know what a message says.
+// The network between simulated members: datagrams and ordered connections. A connection breaks when it loses
+// a message or when either process ends. It carries nothing until it has been redialed.
 
 import type { VirtualClock } from '@skep/testing/clock.ts'
 import { CALM, Network } from '@skep/testing/network.ts'
@@ -9,10 +8,10 @@ import { CHANNELS } from '../replica/transport/transport.ts'
 import type { Frame, Member } from './place.ts'
 import type { Trace } from './trace.ts'
 
-/** Between attempts to connect anew, milliseconds. */
+/** Interval between reconnection attempts. */
 const DIAL_MS = 150
 
-/** Who sits at a number, as far as the network is concerned. */
+/** The network's view of a node. */
 export type End = { readonly life: number; readonly lost: boolean; readonly member: Member | null }
 
 export type ConnectionsOptions = {
@@ -20,21 +19,21 @@ export type ConnectionsOptions = {
   readonly random: Random
   readonly trace: Trace
   readonly end: (number: number) => End
-  /** A message has come through, for that member. */
+  /** Delivers a message to `member`. */
   readonly deliver: (from: number, to: number, frame: Frame, member: Member) => void
-  /** Something asynchronous goes on now. */
+  /** Signals that asynchronous work is pending. */
   readonly stir: () => void
 }
 
 export class Connections {
   readonly network: Network<Frame>
   private readonly o: ConnectionsOptions
-  /** Who received when messages of connections were sent. */
+  /** The process that each connection message was addressed to when it was sent. */
   private readonly receivers = new WeakMap<Frame, Member | null>()
-  /** Who listens at another one's number: a copy that has taken its address. */
+  /** Maps a node's number to the copy that has taken over its address. */
   private readonly taken = new Map<number, number>()
   private readonly dialling = new Set<number>()
-  /** Connections that are being dialled. */
+  /** Connections that are broken and being redialed. */
   private readonly down = new Set<string>()
 
   constructor(options: ConnectionsOptions) {
@@ -63,7 +62,7 @@ export class Connections {
     }
   }
 
-  /** A connection that carries nothing now, and whoever would send over it knows. */
+  /** Returns true if a connection is down and the sender knows it. */
   isDown(from: number, to: number, channel: number): boolean {
     return (
       this.network.isCut(from, to) ||
@@ -76,13 +75,13 @@ export class Connections {
     return `${from} ${this.o.end(from).life} ${to} ${channel}`
   }
 
-  /** From now on `by` is met where `number` was: a network has moved, or a name. */
+  /** Routes the address of node `number` to node `by`, as after a network or DNS change. */
   take(number: number, by: number): void {
     this.taken.set(number, by)
     this.breakAll(number)
   }
 
-  /** `by` is gone: who was there before is met again. */
+  /** Returns the addresses taken by `by` to their original nodes. */
   giveBack(by: number): void {
     for (const [number, taker] of this.taken)
       if (taker === by) {
@@ -91,7 +90,7 @@ export class Connections {
       }
   }
 
-  /** Under which number it is met. */
+  /** Returns the node number whose address this node uses. */
   metAt(number: number): number {
     return [...this.taken].find(([, by]) => by === number)?.[0] ?? number
   }
@@ -115,7 +114,7 @@ export class Connections {
     } else if (member !== null) this.o.deliver(from, at, frame, member)
   }
 
-  /** Both ends notice; the sender dials. */
+  /** Notifies both ends of a broken connection and starts redialing. */
   private broken(from: number, to: number, channel: number): void {
     const { clock, trace, end, stir } = this.o
     const key = this.key(from, to, channel)

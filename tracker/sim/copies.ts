@@ -1,48 +1,56 @@
-// Faults of copied disks: a member is killed and comes back with an older copy of its disk, or a copy of its
-// disk is started beside it. Either must be turned away for good, and nobody else may notice. Refuses: to do
-// so while anything else is wrong. Who was acknowledged something and cannot be asked cannot contradict a
-// copy, so the promise holds for copies that meet those who remember.
+// Injects copied-disk faults: a member restarts from an older copy of its disk, or a copy is started
+// alongside it. The copy must be rejected permanently without affecting other members. These faults run only
+// while the cluster is otherwise healthy, because detection requires reaching members that remember the
+// original.
 
 import type { VirtualDisk } from '@skep/testing/disk.ts'
 import type { Random } from '@skep/testing/random.ts'
 import type { Cluster } from './cluster.ts'
-import type { Seat } from './seat.ts'
+import type { SimulatedNode } from './seat.ts'
 
-/** Between two copies of each disk, milliseconds, and how many are kept. */
+/** Mean interval between disk copies, and the number of copies kept per node. */
 const COPY_MS = 1500
 const COPIES_KEPT = 3
-/** What a copy may hold beyond what was synced, batches. */
-const UNSYNCED_MOST = 8
-/** Between two looks, milliseconds. */
-const LOOK_MS = 20
-/** So long calm is waited for; so long a copy may take to be turned away. Milliseconds. */
-const CALM_MOST_MS = 8000
-const REFUSED_MOST_MS = 8000
-const LET_IN_MOST_MS = 15_000
-/** So long a copy and a follower see only each other: until both have forgotten the leader, and more. */
-const ASIDE_MOST_MS = 4000
-/** Less than this many voters: two of them, one a copy, could be a majority. */
-const VOTERS_LEAST = 4
-/** Calm for so long: who was cut off has been heard again, and is no longer taken for gone. Milliseconds. */
-const HEARD_MS = 600
-/** As long as an election takes, and more. */
-const DOWN_MOST_MS = 3000
+/** Maximum number of unsynced batches that a copy may contain. */
+const MAX_UNSYNCED_BATCHES = 8
+/** Polling interval. */
+const POLL_MS = 20
+/**
+ * Timeouts for the cluster to become healthy, for a copy to be rejected, and for the original to be
+ * readmitted.
+ */
+const HEALTHY_TIMEOUT_MS = 8000
+const REJECTION_TIMEOUT_MS = 8000
+const READMISSION_TIMEOUT_MS = 15_000
+/** Maximum time for which a copy and a follower are partitioned together. It exceeds the election timeout. */
+const MAX_PARTITION_MS = 4000
+/**
+ * Minimum number of voters for that partition. With fewer, the copy and the follower could form a majority.
+ */
+const MIN_VOTERS = 4
+/**
+ * Time for which the cluster must be healthy, so that previously partitioned members are known to be alive
+ * again.
+ */
+const MIN_HEALTHY_MS = 600
+/** Maximum downtime of a rolled-back member. It exceeds the duration of an election. */
+const MAX_DOWN_MS = 3000
 
 type Copy = { readonly disk: VirtualDisk; readonly batch: number; readonly nonce: string }
 
 export type CopiesOptions = {
   readonly cluster: Cluster
   readonly random: Random
-  /** Nothing else is wrong. */
+  /** Returns true if no other fault is active. */
   readonly calm: () => boolean
   readonly stopped: () => boolean
-  /** A member is about to be lost: false when the rest could not do without it. */
+  /** Returns true if the cluster can afford to lose this member. */
   readonly spares: (number: number) => boolean
 }
 
 export class Copies {
   private readonly o: CopiesOptions
-  /** By number; oldest first. */
+  /** Disk copies by node number, oldest first. */
   private readonly kept = new Map<number, Copy[]>()
 
   constructor(options: CopiesOptions) {
@@ -61,8 +69,8 @@ export class Copies {
 
   private keep(number: number): void {
     const { disk, member } = this.o.cluster.seat(number)
-    // Who was let in and has nothing yet knows nobody, and nobody hears of its copy.
-    // One from when it voted alone asks nobody.
+    // Skip members whose copies could not be detected: a new member without state knows no peers, and a sole
+    // voter needs none.
     if (member?.serving !== true || member.others.length === 0) return
     if (member.sets.some((voters) => voters.length === 1)) return
     const copies = this.kept.get(number) ?? []
@@ -71,28 +79,28 @@ export class Copies {
     this.kept.set(number, copies)
   }
 
-  /** `done` follows, whatever comes of it. */
+  /** Restarts a member from an older copy of its disk. Calls `done` whatever the outcome. */
   rollBack(number: number, done: () => void): void {
     const { cluster, random, stopped, spares } = this.o
     this.when(
       () => this.settled(number) && this.oldest(number) !== null && spares(number),
-      CALM_MOST_MS,
+      HEALTHY_TIMEOUT_MS,
       (found) => {
         const copy = this.oldest(number)
         if (!found || copy === null) return done()
         const own = this.setBack(number, copy)
         const returns = random.chance(0.5)
-        const downMs = random.below(DOWN_MOST_MS)
+        const downMs = random.below(MAX_DOWN_MS)
         cluster.clock.after(downMs, () => {
           if (stopped()) return
           this.when(
             () => cluster.leader() !== 0,
-            CALM_MOST_MS,
+            HEALTHY_TIMEOUT_MS,
             () => {
               if (stopped()) return
               cluster.start(number)
               const over = (): void => (returns ? this.putBack(number, own, done) : done())
-              this.turnedAway(number, 'came back with an older copy of its disk', over)
+              this.expectRejected(number, 'came back with an older copy of its disk', over)
             },
           )
         })
@@ -104,7 +112,7 @@ export class Copies {
     const { cluster, random, spares } = this.o
     this.when(
       () => this.settled(number) && spares(number),
-      CALM_MOST_MS,
+      HEALTHY_TIMEOUT_MS,
       (found) => {
         if (!found) return done()
         const older = this.kept.get(number)?.at(0)?.disk
@@ -112,14 +120,14 @@ export class Copies {
         const where = random.pick(['elsewhere', 'aside', 'same address'])
         const copy = this.copyBeside(number, disk, where === 'same address')
         if (copy === null) return done()
-        if (where === 'aside') this.aside(copy.number, number)
-        this.turnedAway(copy.number, `was started from a copy of m${number}'s disk`, done)
+        if (where === 'aside') this.partitionWithFollower(copy.number, number)
+        this.expectRejected(copy.number, `was started from a copy of m${number}'s disk`, done)
       },
-      HEARD_MS,
+      MIN_HEALTHY_MS,
     )
   }
 
-  /** Returns what was on its disk. */
+  /** Replaces a node's disk with an older copy. Returns the original disk. */
   private setBack(number: number, { disk, batch }: Copy): VirtualDisk {
     const { cluster } = this.o
     const seat = cluster.seat(number)
@@ -131,7 +139,7 @@ export class Copies {
     return own
   }
 
-  /** What ran at its address was a copy and has gone: the rightful one goes on. */
+  /** Restores the original disk after the copy was rejected, and restarts the member. */
   private putBack(number: number, own: VirtualDisk, done: () => void): void {
     const { cluster } = this.o
     const seat = cluster.seat(number)
@@ -142,11 +150,11 @@ export class Copies {
     cluster.trace.note(number, 'putBack')
     Object.assign(seat, { disk: own, copied: false, lost: false })
     cluster.start(number)
-    this.letIn(number, 'came back after a copy of it', done)
+    this.expectReadmitted(number, 'came back after a copy of it', done)
   }
 
-  /** It is a member like any other, for the leader too. */
-  private letIn(number: number, what: string, done: () => void): void {
+  /** Checks that the member is readmitted and known to the leader. */
+  private expectReadmitted(number: number, what: string, done: () => void): void {
     const { cluster } = this.o
     const isIn = (): boolean => {
       const { member } = cluster.seat(number)
@@ -154,16 +162,17 @@ export class Copies {
       if (member === null || leader === 0 || !member.level || member.others.length === 0) return false
       return leader === number || cluster.seat(leader).member!.remembered(member) >= 0
     }
-    this.when(isIn, LET_IN_MOST_MS, (is) => {
+    this.when(isIn, READMISSION_TIMEOUT_MS, (is) => {
       if (!is) cluster.checkers.fail(`m${number} ${what} and was not let in`)
       done()
     })
   }
 
   /**
-   * A copy of its disk is started at another address, or instead of it at its own. Null: there is no room.
+   * Starts a copy of a node's disk, at a new address or, with `takes`, at the original's. Returns null if the
+   * node limit is reached.
    */
-  private copyBeside(number: number, disk: VirtualDisk, takes: boolean): Seat | null {
+  private copyBeside(number: number, disk: VirtualDisk, takes: boolean): SimulatedNode | null {
     const { cluster } = this.o
     const original = cluster.seat(number)
     const seat = cluster.addSeat(original.name, original.joins, disk)
@@ -180,14 +189,14 @@ export class Copies {
   }
 
   /**
-   * A copy and a follower see each other and nobody else for a while: that one cannot know better, and may
-   * let it in. Together they are no majority.
+   * Partitions a copy and a follower from all other nodes for a while. The follower may admit the copy, but
+   * together they are not a majority.
    */
-  private aside(copy: number, original: number): void {
+  private partitionWithFollower(copy: number, original: number): void {
     const { cluster, random, stopped } = this.o
     const { sets } = cluster.seat(cluster.leader()).member!
     const others = cluster.members().filter((n) => n !== original && n !== cluster.leader())
-    if (others.length === 0 || sets.some((voters) => voters.length < VOTERS_LEAST)) return
+    if (others.length === 0 || sets.some((voters) => voters.length < MIN_VOTERS)) return
     const pair = [copy, random.pick(others)]
     const links = pair.flatMap((one) =>
       cluster.seats.filter((s) => !pair.includes(s.number)).map((s) => [one, s.number] as const),
@@ -196,7 +205,7 @@ export class Copies {
       cluster.cut(a, b)
       cluster.cut(b, a)
     }
-    cluster.clock.after(random.below(ASIDE_MOST_MS), () => {
+    cluster.clock.after(random.below(MAX_PARTITION_MS), () => {
       if (stopped()) return
       for (const [a, b] of links) {
         cluster.mend(a, b)
@@ -205,11 +214,11 @@ export class Copies {
     })
   }
 
-  private turnedAway(number: number, what: string, done: () => void): void {
+  private expectRejected(number: number, what: string, done: () => void): void {
     const { cluster } = this.o
     this.when(
       () => cluster.seat(number).lost,
-      REFUSED_MOST_MS,
+      REJECTION_TIMEOUT_MS,
       (refused) => {
         if (!refused) cluster.checkers.fail(`m${number} ${what} and was not turned away`)
         done()
@@ -217,7 +226,7 @@ export class Copies {
     )
   }
 
-  /** Everybody is up and counts at the leader, and no change of members is under way. */
+  /** Returns true if all members are up and known to the leader, and no membership change is in progress. */
   private settled(number: number): boolean {
     const { cluster, calm } = this.o
     const leader = cluster.leader()
@@ -226,39 +235,46 @@ export class Copies {
       const { member, clock, ending } = cluster.seat(n)
       return member?.serving === true && !clock.standing && !ending
     }
-    // Who has not heard of the end of a joint configuration still needs votes of both halves.
+    // A member that has not seen the end of a joint configuration still needs votes from both halves.
     const level = (n: number): boolean => {
       const { member } = cluster.seat(n)
       return member?.level === true && !member.joint && member.others.length > 0
     }
-    // One that is held at the door, since a start of before may still be there, does not count yet.
+    // A member that is on hold because its previous incarnation may still be connected is not admitted yet.
     const lead = cluster.seat(leader).member!
     const counts = (n: number): boolean => n === leader || lead.remembered(cluster.seat(n).member!) >= 0
     return cluster.living().every(up) && cluster.members().every(level) && cluster.members().every(counts)
   }
 
-  /** The oldest copy that all others can tell from what they remember; null: there is none. */
+  /** Returns the oldest copy that every other member can detect as stale, or null if there is none. */
   private oldest(number: number): Copy | null {
     const { cluster } = this.o
     const { member } = cluster.seat(number)
     if (member === null) return null
     const others = cluster.members().filter((n) => n !== number)
-    const least = Math.min(...others.map((n) => cluster.seat(n).member?.remembered(member) ?? -1))
-    return this.kept.get(number)?.find((c) => c.batch + UNSYNCED_MOST < least) ?? null
+    const minRemembered = Math.min(...others.map((n) => cluster.seat(n).member?.remembered(member) ?? -1))
+    return this.kept.get(number)?.find((c) => c.batch + MAX_UNSYNCED_BATCHES < minRemembered) ?? null
   }
 
-  /** Looks until it has been so for `forMs`, or time is up. */
-  private when(right: () => boolean, mostMs: number, then: (right: boolean) => void, forMs = 0): void {
+  /**
+   * Polls until the condition has held for `forMs` or the timeout expires, then calls `then` with the result.
+   */
+  private when(
+    condition: () => boolean,
+    timeoutMs: number,
+    then: (condition: boolean) => void,
+    forMs = 0,
+  ): void {
     const { cluster, stopped } = this.o
-    const untilMs = cluster.clock.now() + mostMs
+    const untilMs = cluster.clock.now() + timeoutMs
     let sinceMs = Number.POSITIVE_INFINITY
-    const look = (): void => {
+    const poll = (): void => {
       if (stopped()) return
-      sinceMs = right() ? Math.min(sinceMs, cluster.clock.now()) : Number.POSITIVE_INFINITY
+      sinceMs = condition() ? Math.min(sinceMs, cluster.clock.now()) : Number.POSITIVE_INFINITY
       if (cluster.clock.now() - sinceMs >= forMs) then(true)
       else if (cluster.clock.now() >= untilMs) then(false)
-      else cluster.clock.after(LOOK_MS, look)
+      else cluster.clock.after(POLL_MS, poll)
     }
-    look()
+    poll()
   }
 }

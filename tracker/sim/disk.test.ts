@@ -1,4 +1,4 @@
-// The log over the simulated disk: the cases that every log passes, and power cuts at any moment.
+// Tests the log on the simulated disk: the shared cases, and crashes at random points.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -17,11 +17,14 @@ logCases('simulated', async () => {
   return { disk: () => disk, remove: async () => {} }
 })
 
-/** Lets everything happen that needs no time. */
+/** Runs all pending work that takes no virtual time. */
 const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
-/** Appends and snapshots for a random while: promised is what was synced, written what was begun. */
-const live = async (log: LogStore, clock: VirtualClock, random: Random) => {
+/**
+ * Appends and snapshots for a random number of steps. Returns the last synced index (`promised`) and the last
+ * index whose write has started (`written`).
+ */
+const runWorkload = async (log: LogStore, clock: VirtualClock, random: Random) => {
   let promised = log.lastIndex
   let written = promised
   const work = async (): Promise<void> => {
@@ -46,7 +49,7 @@ const live = async (log: LogStore, clock: VirtualClock, random: Random) => {
   return { promised, written }
 }
 
-test('after a crash at any moment the log opens, with all that was promised', async () => {
+test('after a crash at any point, the log opens with all synced entries', async () => {
   const lost = { process: 0, power: 0 }
   for (let seed = 1; seed <= 100; seed++) {
     const random = new Random(seed)
@@ -67,7 +70,7 @@ test('after a crash at any moment the log opens, with all that was promised', as
       const all = log.readEntries(log.firstIndex, log.lastIndex + 1, 1e9) ?? []
       assert.equal(all.length, log.lastIndex - log.firstIndex + 1)
       if (log.snapshot !== null) for await (const chunk of log.readSnapshot(log.snapshot)) void chunk
-      ;({ promised, written } = await live(log, clock, random))
+      ;({ promised, written } = await runWorkload(log, clock, random))
       how = random.pick(['process', 'power'])
       disk = disk.crash(how)
     }
@@ -76,14 +79,13 @@ test('after a crash at any moment the log opens, with all that was promised', as
   assert.ok(lost.power > 10, `${lost.power}`)
 })
 
-test('a format file that a dead process wrote is on disk before anything relies on it', async () => {
+test('a format file written by a killed process is synced by the next one', async () => {
   const random = new Random(3)
   const clock = new VirtualClock()
   const first = new VirtualDisk(clock, random, PACE)
   void openLog(simulatedLogDisk(first, 'm1'), OPTIONS).catch(() => {})
   await settled()
-  // Killed while the format file is on its way to the disk; the next process sees it, as the system has it in
-  // memory.
+  // The process is killed before the format file is synced. The next one still sees it in the page cache.
   const second = first.crash('process')
   const opening = openLog(simulatedLogDisk(second, 'm1'), OPTIONS)
   while (clock.step()) await settled()
@@ -95,11 +97,11 @@ test('a format file that a dead process wrote is on disk before anything relies 
   })
   while (clock.step()) await settled()
   await appending
-  let why: unknown = null
+  let openError: unknown = null
   const opened = openLog(simulatedLogDisk(second.crash('power'), 'm1'), OPTIONS).catch((error: unknown) => {
-    why = error
+    openError = error
     return null
   })
   while (clock.step()) await settled()
-  assert.equal((await opened)?.lastIndex, 2, String(why))
+  assert.equal((await opened)?.lastIndex, 2, String(openError))
 })

@@ -1,6 +1,6 @@
-// A log's disk over the simulated one: the key-value store is a journal of checksummed batches in one file,
-// cut at the first that is not whole; mark and snapshots are files. So a power cut tears real bytes, and the
-// log above has to cope. Refuses: speed, and to hide a fault of the disk below.
+// LogDisk on the simulator's virtual disk. The key-value store is a journal of checksummed batches in one
+// file, truncated at the first incomplete one. The mark and snapshots are files too. A power failure
+// therefore tears real bytes, and disk faults reach the log unchanged.
 
 import { crc32 } from 'node:zlib'
 import { diskError, type VirtualDisk } from '@skep/testing/disk.ts'
@@ -12,11 +12,11 @@ const FORMAT = 'format'
 const MARK = 'mark'
 const JOURNAL = 'journal'
 const BLOBS = 'blobs/'
-/** A journal this much larger than what is alive in it is written anew when it is opened, bytes. */
+/** The journal is rewritten on open if it exceeds its live data by this much. */
 const JOURNAL_WASTE_BYTES = 256 * 1024
 const READ_PIECE_BYTES = 4096
 
-/** For one process: the next one makes its own, over what the crash left. */
+/** Creates the LogDisk of one process. After a crash, create a new one. */
 export const simulatedLogDisk = (disk: VirtualDisk, place: string): LogDisk => {
   let open = false
   return {
@@ -24,7 +24,7 @@ export const simulatedLogDisk = (disk: VirtualDisk, place: string): LogDisk => {
     claim: async () => {
       const fresh = !disk.exists(FORMAT) || disk.size(FORMAT) === 0
       if (fresh) disk.write(FORMAT, 0, Buffer.from('simulated'))
-      // As log/files.ts: whoever wrote it may have died before it was on disk.
+      // As in log/files.ts: the process that wrote it may have died before syncing.
       await disk.sync(FORMAT)
       return fresh
     },
@@ -58,7 +58,7 @@ export const simulatedLogDisk = (disk: VirtualDisk, place: string): LogDisk => {
   }
 }
 
-/** A mark that was torn at its very beginning may be shorter than two slots. */
+/** Pads the mark to two slots, because a torn first write can leave it shorter. */
 const padded = (bytes: Uint8Array): Uint8Array => {
   const out = new Uint8Array(2 * MARK_SLOT_BYTES)
   out.set(bytes.subarray(0, out.length))
@@ -86,8 +86,8 @@ const blobWriter = (disk: VirtualDisk, name: string): BlobWriter => {
 }
 
 /**
- * A record: [bytes of the rest 4, CRC-32 of it 4, then puts and deletes: kind 1, key length 1, value length
- * 4, key, value].
+ * Journal-based store. A record is [payload length 4, CRC-32 4], followed by puts and deletes of the form
+ * [kind 1, key length 1, value length 4, key, value].
  */
 class Journal implements KeyValue {
   private readonly disk: VirtualDisk
@@ -113,7 +113,7 @@ class Journal implements KeyValue {
   async write(puts: readonly Pair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void> {
     const record = encode(puts, deletes)
     this.disk.append(JOURNAL, record)
-    this.perform(record, 8)
+    this.applyRecord(record, 8)
     if (sync) await this.disk.sync(JOURNAL)
   }
 
@@ -127,14 +127,14 @@ class Journal implements KeyValue {
     for (const key of keys) yield { key: Buffer.from(key, 'latin1'), value: this.values.get(key)! }
   }
 
-  /** Deleted keys leave the journal when it is written anew. */
+  /** No-op: deleted keys are dropped when the journal is rewritten. */
   async reclaim(): Promise<void> {}
 
   async close(): Promise<void> {
     this.closed()
   }
 
-  /** Where the whole records end. */
+  /** Applies all complete records and returns the offset at which they end. */
   private replay(bytes: Uint8Array): number {
     const b = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     let at = 0
@@ -142,13 +142,13 @@ class Journal implements KeyValue {
       const length = b.readUInt32LE(at)
       const end = at + 8 + length
       if (length === 0 || end > b.length || crc32(b.subarray(at + 8, end)) !== b.readUInt32LE(at + 4)) break
-      this.perform(b.subarray(at, end), 8)
+      this.applyRecord(b.subarray(at, end), 8)
       at = end
     }
     return at
   }
 
-  private perform(record: Buffer, from: number): void {
+  private applyRecord(record: Buffer, from: number): void {
     for (let at = from; at < record.length; ) {
       const keyEnd = at + 6 + record[at + 1]!
       const valueEnd = keyEnd + record.readUInt32LE(at + 2)
@@ -186,11 +186,11 @@ const encode = (puts: readonly Pair[], deletes: readonly Uint8Array[]): Buffer =
     out.set(value, at + 6 + key.length)
     at += 6 + key.length + value.length
   }
-  for (const key of deletes) item(2, key, NOTHING)
+  for (const key of deletes) item(2, key, EMPTY)
   for (const { key, value } of puts) item(1, key, value)
   out.writeUInt32LE(bytes - 8, 0)
   out.writeUInt32LE(crc32(out.subarray(8)), 4)
   return out
 }
 
-const NOTHING = new Uint8Array(0)
+const EMPTY = new Uint8Array(0)

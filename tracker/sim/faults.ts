@@ -1,12 +1,12 @@
-// What goes wrong in a simulated world, when and for how long: drawn from the seed, every run with a mixture
-// of its own, so that rare combinations come up, too. Refuses: more than the promise is about: a lost disk
-// never leaves less than a majority.
+// Fault injection for the simulator. The seed determines which faults occur, when and for how long. Each run
+// enables a different subset, so that rare combinations are covered. Faults stay within Skep's guarantees: a
+// lost disk never leaves less than a majority.
 
 import type { Random } from '@skep/testing/random.ts'
 import type { Cluster } from './cluster.ts'
 import { Copies } from './copies.ts'
 
-/** What can go wrong; the weight says how often beside the others. */
+/** The kinds of fault, with their relative weights. */
 const FAULTS = {
   kill: 3,
   restart: 3,
@@ -41,35 +41,38 @@ export const FAULT_KINDS = Object.keys(FAULTS) as Fault[]
 
 export type Plan = {
   readonly kinds: readonly Fault[]
-  /** Between the beginnings of two faults, on average, milliseconds. */
+  /** Mean interval between the starts of two faults. */
   readonly gapMs: number
-  /** How long one lasts on average: one of these, milliseconds. */
+  /** Mean durations. Each fault picks one at random. */
   readonly lastsMs: readonly number[]
-  /** At once. */
+  /** Maximum number of concurrent faults. */
   readonly most: number
   readonly weather: { loss: number; repeat: number; reorder: number; jitterMs: number }
 }
 
-/** Forwards, less than a tick: more, and a member votes before others' leases have ended. */
+/**
+ * Maximum forward clock jump. It is less than a tick, because a larger one could let a member vote before
+ * another's lease ends.
+ */
 const JUMP_MS = 90
 
-/** Between two looks for the right moment, milliseconds, and how many there are. */
-const LOOK_MS = 0.2
-const LOOKS = 5000
+/** Polling interval and maximum number of polls when waiting for a trigger condition. */
+const POLL_MS = 0.2
+const MAX_POLLS = 5000
 
-/** A lost member may not be missed for so long, by anybody's clock. */
+/** Time for which a lost member may go unnoticed, on any member's clock. */
 const UNNOTICED_MS = 4000
-/** More than an election timeout. */
+/** Longer than an election timeout. */
 const USURPED_MS = 2400
-/** Two elections, and the silence of the voters that started anew between them. */
+/** Long enough for two elections, and for the restarted voters' waiting period between them. */
 const TWICE_MS = 6500
 
 /** Between half an election timeout and a whole one. */
 const AMBUSH_MS = 1000
 
 /**
- * Each run has some kinds of faults and not others: a mixture of all hides what only a few show. `only`:
- * these, then.
+ * Draws a run's fault plan. It enables a random subset of faults, because mixing all of them hides some bugs.
+ * `only`, if set, fixes the subset.
  */
 export const drawPlan = (random: Random, only: readonly Fault[] | null): Plan => {
   const drawn = FAULT_KINDS.filter(() => random.chance(0.4))
@@ -90,7 +93,7 @@ export const drawPlan = (random: Random, only: readonly Fault[] | null): Plan =>
 export const describePlan = (plan: Plan): string =>
   `faults: ${plan.kinds.join(' ')}; one every ${plan.gapMs} ms for ${plan.lastsMs.join(' or ')} ms, ${plan.most} at once`
 
-/** Begins faults and ends them, until `stop`. */
+/** Starts and ends faults according to a plan, until `stop` is called. */
 export class Faults {
   private readonly cluster: Cluster
   private readonly plan: Plan
@@ -99,11 +102,11 @@ export class Faults {
   private active = 0
   private stopped = false
   private readonly copies: Copies | null
-  /** Nothing else may begin. */
-  private alone = false
-  /** When the last disk was lost. */
+  /** True while no other fault may start. */
+  private exclusive = false
+  /** Time at which the last disk was lost. */
   private lostMs = Number.NEGATIVE_INFINITY
-  /** How many there were. */
+  /** Number of faults started. */
   begun = 0
 
   constructor(cluster: Cluster, plan: Plan, random: Random) {
@@ -123,7 +126,7 @@ export class Faults {
     this.next()
   }
 
-  /** Whoever heals the world sees to what is still wrong. */
+  /** Stops injecting faults. Active ones remain until the caller heals the cluster. */
   stop(): void {
     this.stopped = true
   }
@@ -131,7 +134,7 @@ export class Faults {
   private next(): void {
     this.cluster.clock.after(this.random.exponential(this.plan.gapMs), () => {
       if (this.stopped) return
-      if (this.active < this.plan.most && !this.alone) this.begin(this.random.pick(this.weights))
+      if (this.active < this.plan.most && !this.exclusive) this.begin(this.random.pick(this.weights))
       this.next()
     })
   }
@@ -147,10 +150,10 @@ export class Faults {
     this.begun++
     if (end === null) return
     this.active++
-    // Long enough for another to be elected, while the old one still takes itself for the leader.
+    // Isolate the leader long enough for another to be elected while it still considers itself the leader.
     const usurped = kind === 'isolateLeader' && this.random.chance(0.5)
     const lasts = usurped ? USURPED_MS + this.random.below(USURPED_MS) : this.lasts()
-    // Its second half is mended, too.
+    // Two-phase faults must last long enough for their second phase to be undone too.
     const ms = kind === 'twice' ? TWICE_MS : kind === 'ambush' ? 2 * AMBUSH_MS + lasts : lasts
     this.cluster.clock.after(ms, () => {
       this.active--
@@ -162,7 +165,7 @@ export class Faults {
     return this.random.exponential(this.random.pick(this.plan.lastsMs))
   }
 
-  /** Returns what ends it; null: it has no end, or there was nothing to break. */
+  /** Starts a fault. Returns the function that ends it, or null if none is needed. */
   private cause(kind: Exclude<Fault, 'rollBack' | 'double' | 'restore'>): (() => void) | null {
     const { cluster, random } = this
     const living = cluster.living()
@@ -222,13 +225,13 @@ export class Faults {
       case 'interrupt':
         return this.when(
           () => cluster.parked() > 0,
-          () => this.unseat(),
+          () => this.forceLeaderChange(),
         )
       case 'midChange':
         this.changeMembers()
         return this.when(
           () => cluster.leader() !== 0 && cluster.seat(cluster.leader()).member!.joint,
-          () => (random.chance(0.3) ? this.crash(cluster.living(), 'power') : this.unseat()),
+          () => (random.chance(0.3) ? this.crash(cluster.living(), 'power') : this.forceLeaderChange()),
         )
     }
   }
@@ -238,10 +241,10 @@ export class Faults {
     const leader = cluster.leader()
     const one = leader !== 0 && random.chance(0.3) ? leader : random.pick(cluster.living())
     const { name } = cluster.seat(one)
-    this.alone = true
+    this.exclusive = true
     cluster.quiet = true
     const over = (): void => {
-      this.alone = false
+      this.exclusive = false
       cluster.quiet = false
     }
     if (kind === 'double') copies!.double(one, over)
@@ -255,7 +258,7 @@ export class Faults {
     return null
   }
 
-  /** Somebody starts a new replica in a lost one's place, soon. */
+  /** Starts a replacement for a lost replica after a short delay. */
   private replace(name: string): void {
     const { cluster, random } = this
     cluster.clock.after(500 + random.below(4000), () => {
@@ -264,38 +267,38 @@ export class Faults {
   }
 
   /**
-   * The leader is cut off; so is the next one, as soon as it is elected, by voters that start anew and meet
-   * the first.
+   * Isolates the leader, then isolates its successor as soon as that is elected. The other voters restart and
+   * rejoin the first leader.
    */
   private twice(leader: number): () => void {
     const { cluster } = this
-    const mend = this.separate([leader])
-    let mended = false
+    const heal = this.separate([leader])
+    let healed = false
     const end = this.when(
       () => cluster.seats.some((s) => s.number !== leader && s.member?.elected === true),
       () => {
         const next = cluster.seats.find((s) => s.number !== leader && s.member?.elected === true)!.number
-        const mendNext = this.separate([next])
-        mend()
-        mended = true
+        const healNext = this.separate([next])
+        heal()
+        healed = true
         for (const number of cluster.living().filter((n) => n !== leader && n !== next)) {
           cluster.crash(number, 'process')
           cluster.start(number)
         }
         cluster.cut(leader, next)
         cluster.cut(next, leader)
-        return mendNext
+        return healNext
       },
-      10 * LOOKS,
+      10 * MAX_POLLS,
     )
     return () => {
-      if (!mended) mend()
+      if (!healed) heal()
       end()
     }
   }
 
-  /** Somebody else is to lead: asked for, or because the leader is gone, for the others or altogether. */
-  private unseat(): () => void {
+  /** Forces a leader change, by a transfer, a partition or a crash. */
+  private forceLeaderChange(): () => void {
     const { cluster, random } = this
     const leader = cluster.leader()
     if (leader === 0) return () => {}
@@ -310,16 +313,19 @@ export class Faults {
     }
   }
 
-  /** Looks for a moment until it is the right one. Returns what ends whatever `act` began. */
-  private when(right: () => boolean, act: () => () => void, looks = LOOKS): () => void {
+  /**
+   * Polls until the condition holds, then calls `act`. Returns a function that cancels the polling and undoes
+   * `act`.
+   */
+  private when(condition: () => boolean, act: () => () => void, polls = MAX_POLLS): () => void {
     let end = (): void => {}
     let over = false
-    const look = (left: number): void => {
+    const poll = (left: number): void => {
       if (this.stopped || over) return
-      if (right()) end = act()
-      else if (left > 0) this.cluster.clock.after(LOOK_MS, () => look(left - 1))
+      if (condition()) end = act()
+      else if (left > 0) this.cluster.clock.after(POLL_MS, () => poll(left - 1))
     }
-    look(looks)
+    poll(polls)
     return () => {
       over = true
       end()
@@ -333,7 +339,7 @@ export class Faults {
     }
   }
 
-  /** Some from the rest, both ways. */
+  /** Partitions `some` from all other nodes, in both directions. */
   private separate(some: readonly number[]): () => void {
     const { cluster } = this
     const rest = cluster.seats.map((s) => s.number).filter((n) => !some.includes(n))
@@ -349,12 +355,12 @@ export class Faults {
     }
   }
 
-  /** One is heard and does not hear, or hears and is not heard: by all, or by one. */
+  /** Cuts a node's links in one direction, to or from either all other nodes or a single one. */
   private oneWay(one: number): () => void {
     const { cluster, random } = this
     const others = cluster.seats.map((s) => s.number).filter((n) => n !== one)
-    const whom = random.chance(0.5) ? others : [random.pick(others)]
-    const links = (random.chance(0.5) ? whom.map((n) => [one, n]) : whom.map((n) => [n, one])) as [
+    const targets = random.chance(0.5) ? others : [random.pick(others)]
+    const links = (random.chance(0.5) ? targets.map((n) => [one, n]) : targets.map((n) => [n, one])) as [
       number,
       number,
     ][]
@@ -365,8 +371,8 @@ export class Faults {
   }
 
   /**
-   * A candidate that has not heard the leader for long, and voters that have just forgotten, in a restart,
-   * that they did: the leader still has its lease.
+   * Tests the voters' wait after a restart. First cuts candidates off from the leader, then cuts off and
+   * restarts the voters while the leader still holds its lease.
    */
   private ambush(leader: number): () => void {
     const { cluster, random } = this
@@ -408,7 +414,7 @@ export class Faults {
         const ms = Math.ceil(this.lasts())
         if (random.chance(0.5)) cluster.clog(one, number, ms)
         else cluster.clog(number, one, ms)
-        // It ends by itself.
+        // The delay ends on its own.
         this.active++
         cluster.clock.after(ms, () => this.active--)
       }
@@ -439,9 +445,9 @@ export class Faults {
   }
 
   /**
-   * Never of more voters than the rest can do without, in either half of a joint configuration, nor of more
-   * members: until its silence is noticed, a learner may be made a voter. Somebody may start a new replica in
-   * its place.
+   * Destroys a node's disk if the cluster can afford it, and usually starts a replacement. A majority must
+   * remain of both halves of a joint configuration, and of all members, because a lost learner may be
+   * promoted before its loss is noticed.
    */
   private loseDisk(one: number): null {
     const { cluster, random } = this
@@ -452,20 +458,21 @@ export class Faults {
     return null
   }
 
-  /** Can the rest do without it? */
+  /** Returns true if the cluster keeps a majority without this node. */
   private spares(one: number): boolean {
     const { cluster } = this
     const leader = cluster.leader()
     if (leader === 0) return false
     const { sets, others, level } = cluster.seat(leader).member!
-    // Somebody may be on the way out: who is left would be fewer.
+    // An unapplied entry may be removing a member, which would leave fewer.
     if (!level) return false
     const isLeft = (n: number): boolean => n !== one && !cluster.seat(n).lost
     return ![...sets, others].some((all) => 2 * all.filter(isLeft).length <= all.length)
   }
 
   /**
-   * While a loss may not have been noticed nobody is asked to take votes away: the rest could be one too few.
+   * Requests a random membership change. Demotions and removals wait until a disk loss has been noticed,
+   * because too few voters might remain.
    */
   private changeMembers(): void {
     const { cluster, random } = this

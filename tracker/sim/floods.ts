@@ -1,7 +1,7 @@
-// Floods in a simulated cluster whose front ends hold whoever asks for most to a share: a crowd that joins
-// far faster than all others together, beside it 500 people behind one address, and the clients that there
-// always are. While it comes the leader dies. Refuses: to judge; the checkers do: whoever is no part of
-// the flood is in the table when it was answered.
+// Flood scenarios for a simulated cluster with rate limiting. A flood announces far faster than all other
+// clients together, alongside 500 legitimate peers behind one address and the regular clients. The leader
+// crashes during the flood. The checkers verify that every acknowledged announce outside the flood is in the
+// table.
 
 import type { VirtualClock } from '@skep/testing/clock.ts'
 import { Random } from '@skep/testing/random.ts'
@@ -18,30 +18,36 @@ import type { Endpoint } from './front-end.ts'
 import { peerName } from './history.ts'
 import { startMember } from './member.ts'
 import { coreFor, heal, until } from './run.ts'
-import { firstWord, type Speaker, transactionOf, type WorkloadWorld } from './workload.ts'
+import { firstWord, type SimulatedClient, transactionOf, type WorkloadWorld } from './workload.ts'
 
-/** Where a flood comes from: how many addresses, and which the n-th one is, as it lies in memory. */
+/** Flood sources. Each returns the n-th IPv4 address as a raw 32-bit word. */
 export const SOURCES = {
   'one address': () => 0x01010128,
   'one network': (n: number) => 0x00010129 | ((1 + (n % 254)) << 24),
   'everywhere, at one torrent': (n: number) => 0x2a | (n << 8),
 } as const
 
-/** Changes a second from which on a front end holds the heaviest to a share; joins a second of the flood. */
+/**
+ * Changes per second at which a front end starts rate limiting. The next constant is the flood's announces
+ * per second.
+ */
 const THRESHOLD = 100
 const FLOOD_RATE = 1000
 const FLOOD_MS = 6000
 const NEIGHBOURS = 500
-/** In this time all of them come, and then they stay as they are for so long, milliseconds. */
-const COMING_MS = 10_000
+/** Time over which the peers behind one address arrive, and the idle time that follows. */
+const ARRIVAL_MS = 10_000
 const QUIET_MS = 30_000
-/** So often one of them asks, milliseconds, and each so many times it has something new to say. */
+/**
+ * Interval between those peers' announces during the flood. One in so many announces (next constant) changes
+ * the peer's state.
+ */
 const NEIGHBOUR_MS = 50
-const NEWS_EVERY = 16
-/** What is not answered is asked again after this, milliseconds. */
+const CHANGE_EVERY = 16
+/** Delay before an unanswered request is retried. */
 const RETRY_MS = 1500
 
-type Says = {
+type AnnounceFields = {
   readonly address: number
   readonly port: number
   readonly infoHash: Uint8Array
@@ -50,8 +56,8 @@ type Says = {
   readonly left: bigint
 }
 
-/** Many peers with one voice: it announces what it is told to, through the member that it is told. */
-class Crowd implements Speaker {
+/** One client that sends announces on behalf of many peers. */
+class Crowd implements SimulatedClient {
   asked = 0
   answered = 0
   private readonly world: WorkloadWorld
@@ -67,7 +73,7 @@ class Crowd implements Speaker {
     cluster.crowds.set(number, this)
   }
 
-  say(member: number, { address, port, infoHash, peerId, event, left }: Says): void {
+  say(member: number, { address, port, infoHash, peerId, event, left }: AnnounceFields): void {
     const transactionId = transactionOf(this.number, ++this.asked)
     const peer = peerName(false, [address], 0, port)
     const of = { swarms: [firstWord(infoHash)], peer, v6: false, leave: false, seeder: left === 0n }
@@ -76,9 +82,9 @@ class Crowd implements Speaker {
     const request: Request = {
       ...{ kind: 'announce', connectionId: 0n, transactionId, infoHash, peerId, event, left },
       ...{ downloaded: 0n, uploaded: 0n, ip: 0, numWant: 200 },
-      // Without a key nobody looks whether it has moved: a flood is quicker to simulate.
+      // Key 0 skips the lookup for a moved peer, which makes the flood faster to simulate.
       key: this.floods ? 0 : address ^ port,
-      // As it lies in memory: the checkers read ports raw.
+      // Swap the bytes, because the checkers read ports in memory order.
       port: ((port & 0xff) << 8) | (port >>> 8),
       urlData: new Uint8Array(0),
     }
@@ -103,19 +109,19 @@ class Crowd implements Speaker {
   }
 
   receive(member: number, to: Endpoint, bytes: Uint8Array): void {
-    const answer = decodeAnswer(bytes, to.family)
-    if (answer.kind === 'refused' || !this.waiting.has(answer.transactionId)) return
-    if (answer.kind === 'connect') {
-      this.ids.set(to.address[0]!, answer.connectionId)
-      this.send(member, answer.transactionId)
+    const response = decodeAnswer(bytes, to.family)
+    if (response.kind === 'refused' || !this.waiting.has(response.transactionId)) return
+    if (response.kind === 'connect') {
+      this.ids.set(to.address[0]!, response.connectionId)
+      this.send(member, response.transactionId)
       return
     }
-    this.waiting.delete(answer.transactionId)
-    if (answer.kind === 'announce') this.answered++
+    this.waiting.delete(response.transactionId)
+    if (response.kind === 'announce') this.answered++
   }
 }
 
-/** `turn` every so often, until the returned one is called. */
+/** Calls `turn` every `ms` until the returned function is called. */
 const every = (clock: VirtualClock, ms: number, turn: (n: number) => void): (() => void) => {
   let ended = false
   const next = (n: number): void => {
@@ -130,10 +136,10 @@ const every = (clock: VirtualClock, ms: number, turn: (n: number) => void): (() 
 }
 
 export type Flooded = {
-  /** Null: nothing was wrong. */
+  /** The first violated invariant, or null. */
   readonly violation: string | null
   readonly neighbours: { readonly asked: number; readonly answered: number }
-  /** Answers to the flood; of those, whose join was not stored. */
+  /** Number of flood announces that got a response, and how many of those were not stored. */
   readonly flood: { readonly answered: number; readonly held: number }
 }
 
@@ -154,14 +160,14 @@ export const flood = async (seed: number, source: keyof typeof SOURCES): Promise
   await until(cluster, () => cluster.leader() !== 0)
 
   const neighbours = new Crowd(cluster, 1001, false)
-  const people = Array.from({ length: NEIGHBOURS }, (_, i) => ({
+  const peers = Array.from({ length: NEIGHBOURS }, (_, i) => ({
     ...{ address: 0x01010132, port: 1000 + i, peerId: random.bytes(20), left: 1000n },
     infoHash: infoHashes[i % infoHashes.length]!,
   }))
-  const coming = every(clock, COMING_MS / NEIGHBOURS, (n) => {
-    if (n < NEIGHBOURS) neighbours.say(1 + (n % 3), { ...people[n]!, event: EVENT_STARTED })
+  const coming = every(clock, ARRIVAL_MS / NEIGHBOURS, (n) => {
+    if (n < NEIGHBOURS) neighbours.say(1 + (n % 3), { ...peers[n]!, event: EVENT_STARTED })
   })
-  await pass(COMING_MS + QUIET_MS)
+  await pass(ARRIVAL_MS + QUIET_MS)
   coming()
 
   const flooding = new Crowd(cluster, 1002, true)
@@ -169,9 +175,9 @@ export const flood = async (seed: number, source: keyof typeof SOURCES): Promise
   const target = random.pick(cluster.members().filter((n) => n !== cluster.leader()))
   const ends = [
     every(clock, NEIGHBOUR_MS, (n) => {
-      const one = people[n % NEIGHBOURS]!
-      if (n % NEWS_EVERY === 0) one.left = 0n
-      neighbours.say(target, { ...one, event: n % NEWS_EVERY === 0 ? EVENT_COMPLETED : EVENT_NONE })
+      const one = peers[n % NEIGHBOURS]!
+      if (n % CHANGE_EVERY === 0) one.left = 0n
+      neighbours.say(target, { ...one, event: n % CHANGE_EVERY === 0 ? EVENT_COMPLETED : EVENT_NONE })
     }),
     every(clock, 1000 / FLOOD_RATE, (n) => {
       const of = { address: SOURCES[source](n), port: 1000 + (n % 60_000), peerId: random.bytes(20) }

@@ -1,5 +1,5 @@
-// A member's UDP front end in a simulated world: the worker's own turn over sockets that are arrays.
-// Refuses: threads. A turn is one event; it sleeps in virtual time.
+// A simulated member's UDP front end. It runs the real worker loop over array-backed sockets, with each
+// iteration as one event in virtual time.
 
 import type { MemberClock, Timer } from '@skep/testing/clock.ts'
 import { budgetOf } from '../budget/budget.ts'
@@ -10,33 +10,30 @@ import type { ProducerBuffers } from '../threads/producer.ts'
 import { ChangeRing, WordRing } from '../threads/ring.ts'
 import type { Control } from '../threads/state.ts'
 import { type Counts, counterBuffer, countsOf } from '../udp/counters.ts'
-import { Gather } from '../udp/gather.ts'
+import { WakeupCoalescer } from '../udp/gather.ts'
 import { Packets } from '../udp/packet.ts'
 import { Pending } from '../udp/pending.ts'
 import { ADDRESS_WORDS, Inbox, Outbox } from '../udp/slots.ts'
 import type { UdpSocket } from '../udp/socket.ts'
-import { Turn } from '../udp/turn.ts'
+import { WorkerLoop } from '../udp/turn.ts'
 import { Browsers } from './browsers.ts'
 import { canaryAnnouncer } from './canaries.ts'
 import type { Canary } from './place.ts'
 
-/** A client's side of a datagram: IPv4 in one raw word, IPv6 in four; the port raw, too. */
+/** A client's address: one raw word for IPv4 or four for IPv6, and the port in network byte order. */
 export type Endpoint = { readonly family: 4 | 6; readonly address: readonly number[]; readonly port: number }
 export type Datagram = { readonly from: Endpoint; readonly bytes: Uint8Array }
 
 const BATCH = 16
-const ANSWER_BYTES = 1200
-const WAITING_MOST = 64
-const PARK_FOR_MS = 3500
-/**
- * A worker that only waits looks again this often at most, milliseconds: 5 in production, more here to save
- * events.
- */
-const LEAST_SLEEP_MS = 25
-/** From a wake-up to running, milliseconds. */
+const RESPONSE_BYTES = 1200
+const MAX_WAITING = 64
+const COMMIT_TIMEOUT_MS = 3500
+/** Minimum sleep of an idle worker. It is 5 ms in production, and longer here to save events. */
+const MIN_SLEEP_MS = 25
+/** Latency of a wakeup. */
 const WAKE_MS = 0.05
-/** Arrived and not received; more are dropped, as by a kernel. */
-const SOCKET_ROOM = 256
+/** Capacity of a socket's receive queue in datagrams. Further ones are dropped, as by a kernel. */
+const SOCKET_CAPACITY = 256
 
 class ArraySocket implements UdpSocket {
   readonly family: 4 | 6
@@ -52,7 +49,7 @@ class ArraySocket implements UdpSocket {
     this.family = family
     this.sent = sent
     this.inbox = new Inbox(family, BATCH)
-    this.outbox = new Outbox(family, BATCH, ANSWER_BYTES)
+    this.outbox = new Outbox(family, BATCH, RESPONSE_BYTES)
   }
 
   receive(): number {
@@ -97,13 +94,13 @@ export type FrontEndParts = {
   readonly producer: ProducerBuffers
   readonly seed: number
   readonly canary: Canary | null
-  /** `--flood-threshold`; 0: nobody is held to a share. */
+  /** `--flood-threshold`. 0 disables rate limiting. */
   readonly changesPerSecond: number
-  /** An answer leaves. */
+  /** Called for each response that is sent. */
   readonly answered: (to: Endpoint, bytes: Uint8Array) => void
   /**
-   * Requests became changes in the ring: their sequence numbers, from `first` up to, not including, `end`,
-   * and the transaction of each slot.
+   * Called when requests have become changes in the ring, with sequence numbers in [first, end).
+   * `transaction` returns a slot's transaction ID.
    */
   readonly parked: (
     ring: ChangeRing,
@@ -111,7 +108,7 @@ export type FrontEndParts = {
     first: number,
     end: number,
   ) => void
-  /** The replica has something to do. */
+  /** Called when there is work for the replica. */
   readonly published: () => void
 }
 
@@ -120,9 +117,9 @@ export class FrontEnd {
   private readonly parts: FrontEndParts
   private readonly sockets: readonly ArraySocket[]
   private readonly ring: ChangeRing
-  private readonly turn: Turn
+  private readonly turn: WorkerLoop
   private readonly pending: Pending
-  /** Of browsers, too. */
+  /** The ring buffers of UDP clients and of browsers. */
   readonly producers: readonly ProducerBuffers[]
   private timer: Timer | null = null
   private wakeMs = Number.POSITIVE_INFINITY
@@ -146,11 +143,11 @@ export class FrontEnd {
       pending,
       counts,
       seed: ~seed,
-      answerBytes: ANSWER_BYTES,
-      parkForMs: PARK_FOR_MS,
+      answerBytes: RESPONSE_BYTES,
+      parkForMs: COMMIT_TIMEOUT_MS,
       budget: budgetOf(parts.changesPerSecond, seed | 1),
     })
-    this.turn = new Turn({
+    this.turn = new WorkerLoop({
       sockets: this.sockets,
       packets,
       pending,
@@ -159,25 +156,25 @@ export class FrontEnd {
       outcomes: new OutcomeRing(producer.outcomes),
       control,
       counts,
-      gather: new Gather(0),
-      parkForMs: PARK_FOR_MS,
-      waitingMost: WAITING_MOST,
+      gather: new WakeupCoalescer(0),
+      parkForMs: COMMIT_TIMEOUT_MS,
+      waitingMost: MAX_WAITING,
       now: () => clock.now(),
     })
   }
 
-  /** Requests that wait for their change to be decided. */
+  /** Number of requests that are waiting for a commit. */
   get parked(): number {
     return this.pending.count
   }
 
   receive(datagram: Datagram): void {
     const socket = this.sockets[datagram.from.family === 4 ? 0 : 1]!
-    if (socket.arrived.length < SOCKET_ROOM) socket.arrived.push(datagram)
+    if (socket.arrived.length < SOCKET_CAPACITY) socket.arrived.push(datagram)
     this.wake()
   }
 
-  /** Something came in, or something was decided. */
+  /** Schedules an iteration because a datagram or an outcome has arrived. */
   wake(): void {
     this.sleep(WAKE_MS)
   }
@@ -208,7 +205,7 @@ export class FrontEnd {
       }
       if (!busy) break
     }
-    this.sleep(Math.max(LEAST_SLEEP_MS, turn.sleepMs))
+    this.sleep(Math.max(MIN_SLEEP_MS, turn.sleepMs))
   }
 }
 

@@ -1,52 +1,52 @@
-// The one history of a simulated cluster: committed entries as the first member to apply them saw them,
-// decoded, and the slow twin of the table at any index. Refuses: the real table's code; batches and changes
-// are read from the words.
+// The committed history of a simulated cluster, decoded from the entries as they were first applied, and a
+// reference model of the swarm table at any index. Entries are decoded independently of the real table's
+// code.
 
 import { crc32 } from 'node:zlib'
 import { tagIn } from '../swarm/accounts.ts'
 import {
   AWAY,
   COMPLETED,
+  HAS_PASSKEY,
   IPV6,
   KIND_MASK,
   LEAVE,
   loggedWords,
   SEEDER,
   STARTED,
-  TICKETED,
   WEB,
 } from '../swarm/change.ts'
 import {
   BATCH,
-  BIRTH,
+  BOOTSTRAP,
   ENTRY_WORDS,
   jsonOf,
   LEVEL,
   PART_WORDS,
   REPLACE,
+  RESTORE_CHUNK,
   SECTION_WORDS,
-  SHEET,
 } from '../swarm/entry.ts'
 import { BUCKET_MS } from '../swarm/layout.ts'
 import { Model, type ModelSwarm } from '../swarm/model.ts'
-import { Account, type Said } from './tickets.ts'
+import { Account, type ReportedTotals } from './tickets.ts'
 
-/** Since the last sheet, cluster time in milliseconds: then it is dropped. */
+/** A staged restore is dropped after this much cluster time without a new chunk. */
 const STAGED_MS = 60_000
 
 export type Change = {
-  /** First word of the info_hash: swarms of a simulation differ in it. */
+  /** The first 32-bit word of the info hash, which is unique among the simulation's swarms. */
   readonly swarm: number
-  /** Family, address and port. */
+  /** Address family, address and port. */
   readonly peer: string
   readonly v6: boolean
   readonly leave: boolean
   readonly seeder: boolean
   readonly completed: boolean
   readonly tag: number
-  /** Of its bytes, if it came with a ticket. */
-  readonly said: Said | null
-  /** Where it was asked for: sequence number in the front end's ring. */
+  /** The reported transfer totals, or null if the announce had no passkey. */
+  readonly said: ReportedTotals | null
+  /** Its sequence number in the front end's ring. */
   readonly sequence: number
 }
 export type Section = {
@@ -60,14 +60,18 @@ export type Recorded = {
   readonly term: number
   readonly crc: number
   readonly timeMs: number
-  /** What the entry raises the level of behaviour to; 0: it does not. */
+  /** The cluster version that the entry sets, or 0 if it sets none. */
   readonly level: number
   readonly sections: readonly Section[]
-  /** One that waits to take the place of all swarms, or what puts those in force; null: neither. */
-  readonly sheet: Sheet | null
+  /** A restore chunk or the entry that activates a restore, or null for other entries. */
+  readonly sheet: RestoreChunk | null
 }
-/** `words` null: so many sheets of that restore are in force. */
-export type Sheet = { readonly restore: string; readonly number: number; readonly words: Int32Array | null }
+/** A restore chunk. If `words` is null, it activates the restore's `number` chunks instead. */
+export type RestoreChunk = {
+  readonly restore: string
+  readonly number: number
+  readonly words: Int32Array | null
+}
 
 export const peerName = (v6: boolean, address: ArrayLike<number>, at: number, port: number): string =>
   v6
@@ -81,14 +85,14 @@ export const decode = (index: number, term: number, data: Uint8Array): Recorded 
   let at = ENTRY_WORDS
   const kind = words.length < ENTRY_WORDS ? 0 : words[0]! & 0xff
   const count = kind === BATCH ? words[3]! : 0
-  const level = kind === BIRTH || kind === LEVEL ? (jsonOf(words) as { level: number }).level : 0
+  const level = kind === BOOTSTRAP || kind === LEVEL ? (jsonOf(words) as { level: number }).level : 0
   for (let n = 0; n < count; n++, at += words[at + 4]!) sections.push(section(words, at))
   const sheet =
-    kind === SHEET || kind === REPLACE
+    kind === RESTORE_CHUNK || kind === REPLACE
       ? {
           restore: `${words[4]} ${words[5]}`,
           number: words[3]!,
-          words: kind === SHEET ? words.slice(6) : null,
+          words: kind === RESTORE_CHUNK ? words.slice(6) : null,
         }
       : null
   return { index, term, crc: crc32(data, term), timeMs, level, sections, sheet }
@@ -104,15 +108,17 @@ const section = (words: Int32Array, at: number): Section => {
     const end = o + PART_WORDS + words[o + 3]!
     if (isChanges)
       for (let i = 0, c = o + PART_WORDS; i < count; i++, c += loggedWords(words[c]!))
-        if (!isOfBrowsers(words[c]!)) changes.push(change(words, c, (first + i) | 0))
+        if (!isBrowserChange(words[c]!)) changes.push(change(words, c, (first + i) | 0))
     o = end
   }
   const member = (words[at]! >>> 0) + words[at + 1]! * 2 ** 32
   return { member, incarnation: words[at + 2]!, number: words[at + 3]!, changes }
 }
 
-/** They have no twin here: that all tables are equal is checked of them, too. */
-const isOfBrowsers = (word0: number): boolean => (word0 & WEB) !== 0 || (word0 & KIND_MASK) === AWAY
+/**
+ * Returns true for a browser peer's change. These are not modeled, and are checked only by comparing tables.
+ */
+const isBrowserChange = (word0: number): boolean => (word0 & WEB) !== 0 || (word0 & KIND_MASK) === AWAY
 
 const change = (words: Int32Array, at: number, sequence: number): Change => {
   const word0 = words[at]!
@@ -126,29 +132,29 @@ const change = (words: Int32Array, at: number, sequence: number): Change => {
     seeder: (word0 & SEEDER) !== 0,
     completed: (word0 & COMPLETED) !== 0,
     tag: tagIn(words, at, hash),
-    said: (word0 & TICKETED) === 0 ? null : said(words, hash, (word0 & STARTED) !== 0),
+    said: (word0 & HAS_PASSKEY) === 0 ? null : said(words, hash, (word0 & STARTED) !== 0),
     sequence,
   }
 }
 
-const said = (words: Int32Array, hash: number, started: boolean): Said => {
+const said = (words: Int32Array, hash: number, started: boolean): ReportedTotals => {
   const view = new DataView(words.buffer, words.byteOffset + hash * 4)
   const who = `${words[hash]} ${words.subarray(hash + 6, hash + 11).join()}`
   return { who, started, down: Number(view.getBigUint64(48)), up: Number(view.getBigUint64(64)) }
 }
 
-/** What one member's table must hold: the slow twin, fed by the same history. */
-export class Twin {
+/** Reference model of one member's table, fed with the same history. */
+export class ReferenceModel {
   readonly model = new Model()
   readonly account = new Account()
-  /** By swarm and peer: its last change, and of which entry and cluster time. */
+  /** The last change by swarm and peer, with its entry index and cluster time. */
   readonly last = new Map<string, { change: Change; index: number; timeMs: number }>()
   index = 0
   timeMs = 0
   private staged: { restore: string; sheets: Int32Array[]; timeMs: number } | null = null
   private readonly batches = new Map<number, { incarnation: number; number: number }>()
 
-  apply(entry: Recorded, heard?: (section: Section, change: Change) => void): void {
+  apply(entry: Recorded, onChange?: (section: Section, change: Change) => void): void {
     this.index = entry.index
     this.model.level = Math.max(this.model.level, entry.level)
     if (entry.timeMs > this.timeMs) this.timeMs = Math.min(entry.timeMs, this.timeMs + 2000)
@@ -159,17 +165,17 @@ export class Twin {
       for (const c of s.changes) {
         this.change(c)
         this.last.set(`${c.swarm} ${c.peer}`, { change: c, index: entry.index, timeMs: this.timeMs })
-        heard?.(s, c)
+        onChange?.(s, c)
       }
     }
   }
 
-  /** A member was removed: nothing is known of its batches any more. */
+  /** Drops a removed member's batch numbers. */
   forget(member: number): void {
     this.batches.delete(member)
   }
 
-  private sheet({ restore, number, words }: Sheet): void {
+  private sheet({ restore, number, words }: RestoreChunk): void {
     if (number === 0 && words !== null) this.staged = { restore, sheets: [], timeMs: this.timeMs }
     const { staged } = this
     if (staged?.restore !== restore || staged.sheets.length !== number) return
@@ -183,7 +189,7 @@ export class Twin {
     for (const sheet of staged.sheets) this.restore(sheet)
   }
 
-  /** One torrent, as swarm/sheets.ts has it. */
+  /** Restores one torrent from a chunk in the format of swarm/sheets.ts. */
   private restore(words: Int32Array): void {
     const swarm = words[1]!
     const peers: ModelSwarm['peers'] = new Map()
@@ -195,7 +201,7 @@ export class Twin {
       const tag = words[at + (v6 ? 5 : 2)]!
       const seeder = (said & 0x8000) !== 0
       peers.set(address, { address, v6, seeder, tag, bucket: this.model.bucket, peerId: '' })
-      // Silent for as long as the sheet says, and what one bucket hides.
+      // Backdate the peer by the idle time in the chunk, plus one bucket for rounding.
       const timeMs = this.timeMs - ((said & 0x7fff) + 1) * BUCKET_MS
       const key = `${swarm} ${address}`
       this.last.set(key, { ...this.last.get(key)!, index: this.index, timeMs })
@@ -221,7 +227,7 @@ export class Twin {
     if (c.leave) this.model.leave(swarm, c.peer, c.v6, c.tag)
     else this.model.put(swarm, c.peer, c.v6, c.seeder, c.tag, c.completed)
     const left = this.model.swarms.get(swarm)
-    // The table forgets an empty swarm that nobody ever completed.
+    // The table drops an empty swarm that has no completed downloads.
     if (left?.peers.size === 0 && left.completed === 0) this.model.swarms.delete(swarm)
   }
 }

@@ -1,21 +1,20 @@
-// Many seeds on many cores: processes that each run one seed after another, handed out as they get done.
-// Refuses: to share anything between two runs but the core's code; a process that ends takes one seed with
-// it, which is told as failed.
+// Runs many seeds in parallel worker processes, each of which takes the next seed when it finishes one. If a
+// worker crashes, its current seed is reported as failed.
 
 import { type ChildProcess, fork } from 'node:child_process'
 import type { Outcome, RunOptions } from './run.ts'
 import { runSeed } from './run.ts'
 
 export type Job = {
-  /** The next run; null: there is no more. */
+  /** Returns the next run, or null if there are no more. */
   readonly next: () => RunOptions | null
   readonly done: (run: RunOptions, outcome: Outcome) => void
 }
 
-/** A new heap page is worth nothing here: most of what a run makes is garbage at once. Megabytes. */
+/** V8 semi-space size of a worker. Most of a run's allocations are short-lived. */
 const YOUNG_MB = 32
 
-/** Runs all that `next` gives, `jobs` at once; one: in this process. */
+/** Executes all runs from `next` with `jobs` workers. With one job, runs them in this process. */
 export const runJobs = async (jobs: number, job: Job): Promise<void> => {
   if (jobs === 1) {
     for (let run = job.next(); run !== null; run = job.next()) job.done(run, await runSeed(run))
@@ -24,7 +23,7 @@ export const runJobs = async (jobs: number, job: Job): Promise<void> => {
   await Promise.all(Array.from({ length: jobs }, () => inProcesses(job)))
 }
 
-/** One process after another, as long as there is work: a new one only where the last has ended by itself. */
+/** Feeds runs to one worker process, and starts a new one if it crashes. */
 const inProcesses = async (job: Job): Promise<void> => {
   let child: ChildProcess | null = null
   for (let run = job.next(); run !== null; run = job.next()) {
@@ -32,25 +31,25 @@ const inProcesses = async (job: Job): Promise<void> => {
       serialization: 'advanced',
       execArgv: [`--max-semi-space-size=${YOUNG_MB}`],
     })
-    const outcome = await ask(child, run)
+    const outcome = await runInChild(child, run)
     job.done(run, outcome)
     if (!child.connected) child = null
   }
   child?.disconnect()
 }
 
-const ask = (child: ChildProcess, run: RunOptions): Promise<Outcome> =>
+const runInChild = (child: ChildProcess, run: RunOptions): Promise<Outcome> =>
   new Promise((resolve) => {
-    const answered = (outcome: Outcome): void => {
+    const onOutcome = (outcome: Outcome): void => {
       child.off('exit', ended)
       resolve(outcome)
     }
     const ended = (code: number | null, signal: string | null): void => {
-      child.off('message', answered)
+      child.off('message', onOutcome)
       if (child.connected) child.disconnect()
       resolve(died(`its process ended: ${signal ?? `exit ${code}`}`))
     }
-    child.once('message', answered as (message: unknown) => void)
+    child.once('message', onOutcome as (message: unknown) => void)
     child.once('exit', ended)
     child.send(run)
   })
@@ -69,11 +68,11 @@ const died = (violation: string): Outcome => ({
   healedMs: 0,
 })
 
-// The other side of `fork`.
+// Entry point of the worker process.
 if (import.meta.main) {
-  // A terminal tells the whole group; the run under way is still of use to whoever asked.
+  // Ctrl-C signals the whole process group, but the parent still wants the current run's result.
   process.on('SIGINT', () => {})
-  // Whoever asked is gone.
+  // Exit when the parent is gone.
   process.on('disconnect', () => process.exit())
   process.on('message', (run: RunOptions) => void runSeed(run).then((outcome) => process.send!(outcome)))
 }

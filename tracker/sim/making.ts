@@ -1,26 +1,25 @@
-// Parts of a simulated member that are put together as production does: feed, bulletin, and what decisions
-// about members see. Refuses: to keep anything.
+// Builds a simulated member's feed, status reports and membership view in the same way as production.
 
 import type { LogStore } from '../replica/log/log.ts'
 import type { Member } from '../replica/member.ts'
 import type { Identity } from '../replica/membership/birth.ts'
-import type { Lives } from '../replica/membership/lives.ts'
+import type { IncarnationRegistry } from '../replica/membership/lives.ts'
 import type { MembersMachine } from '../replica/membership/members-machine.ts'
-import { seenBy, type View } from '../replica/membership/view.ts'
-import { Bulletin, MOST_MET } from '../replica-thread/bulletin.ts'
-import { type Parked, RingFeed } from '../replica-thread/feed.ts'
-import { wishesOf } from '../replica-thread/view.ts'
-import { type Birth, birthEntry } from '../swarm/entry.ts'
+import { type View, viewFromMember } from '../replica/membership/view.ts'
+import { MAX_OBSERVED_ADDRESSES, MemberReports } from '../replica-thread/bulletin.ts'
+import { type PendingRingBatch, RingFeed } from '../replica-thread/feed.ts'
+import { desiredNumbersOf } from '../replica-thread/view.ts'
+import { type BootstrapRecord, bootstrapEntry } from '../swarm/entry.ts'
 import type { SwarmMachine } from '../swarm/machine.ts'
-import type { Air } from './air.ts'
-import { KEEPALIVE_MS, MISSED, type Place } from './place.ts'
+import type { SimulatedNetwork } from './air.ts'
+import { KEEPALIVE_MS, MISSED, type NodeEnvironment } from './place.ts'
 
 export const feedOf = (
-  place: Place,
+  place: NodeEnvironment,
   swarm: SwarmMachine,
   identity: Identity,
   incarnation: number,
-  born: () => boolean,
+  isBootstrapped: () => boolean,
 ): RingFeed =>
   new RingFeed({
     member: identity.memberId,
@@ -30,48 +29,48 @@ export const feedOf = (
     now: () => swarm.timeMs,
     timeMs: () => swarm.timeMs,
     lastBatch: (member) => swarm.lastBatch(member),
-    birth: () => (born() ? null : birthEntry(identity.birth as Birth)),
+    birth: () => (isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord)),
   })
 
-/** Numbers that members were told: free ones, one that another has, and the same for two. */
-const WISHES: Readonly<Record<string, number>> = { m2: 18, m4: 18, m5: 2 }
+/** Requested member numbers: a free one, one that is taken, and one requested by two members. */
+const DESIRED_NUMBERS: Readonly<Record<string, number>> = { m2: 18, m4: 18, m5: 2 }
 
-export const bulletinOf = (
+export const memberReportsOf = (
   identity: Identity,
   log: LogStore,
-  member: Member<Parked>,
-  lives: Lives,
-  air: Air,
-): Bulletin =>
-  new Bulletin({
+  member: Member<PendingRingBatch>,
+  lives: IncarnationRegistry,
+  network: SimulatedNetwork,
+): MemberReports =>
+  new MemberReports({
     self: identity.memberId,
     others: () => member.others,
-    tell: (to, body) => air.keepalive(0, to, body),
-    told: (met) => air.hear(met),
+    tell: (to, body) => network.keepalive(0, to, body),
+    told: (met) => network.hear(met),
     own: () => ({
       ...{ version: '', applied: member.replica.applied, diskBytes: 0, control: '', agrees: 0 },
-      number: WISHES[identity.name] ?? 0,
-      met: air.moved().slice(0, MOST_MET),
+      number: DESIRED_NUMBERS[identity.name] ?? 0,
+      met: network.moved().slice(0, MAX_OBSERVED_ADDRESSES),
       lives: lives.tell(log.synced),
     }),
   })
 
 export const viewOf = (
-  place: Place,
+  place: NodeEnvironment,
   identity: Identity,
-  member: Member<Parked>,
+  member: Member<PendingRingBatch>,
   { directory }: MembersMachine,
-  air: Air,
-  bulletin: Bulletin,
+  network: SimulatedNetwork,
+  bulletin: MemberReports,
 ): View => {
   const nowMs = place.clock.now()
   return {
     self: identity.memberId,
-    ...seenBy(member, directory, nowMs),
+    ...viewFromMember(member, directory, nowMs),
     deadAfterMs: KEEPALIVE_MS * MISSED,
     maxVoters: place.maxVoters,
     promotes: true,
-    moved: member.mayAnswer(nowMs) ? air.moved() : [],
-    ...wishesOf(place.store.level, directory, bulletin),
+    moved: member.mayAnswer(nowMs) ? network.moved() : [],
+    ...desiredNumbersOf(place.store.level, directory, bulletin),
   }
 }

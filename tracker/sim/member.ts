@@ -1,85 +1,84 @@
-// The production's member in a simulated world: birth, log, loop, Raft, apply, batches, lease, elections,
-// snapshots and changes of members are the real ones; around them stands what a thread does otherwise, in
-// virtual time (replica-thread/running.ts is its twin over real time). Refuses: decisions of its own; who
-// needs another shell writes another `StartMember`.
+// Runs the production member in the simulator. Bootstrap, log, Raft, apply, batching, leases, elections,
+// snapshots and membership changes are the real code. This module replaces only the thread around them (see
+// replica-thread/running.ts) with one in virtual time.
 
 import type { ConfState, Entry } from '@skep/raft'
-import { drive, newDriven } from '../replica/drive.ts'
+import { drive, newDriveStats } from '../replica/drive.ts'
 import type { LogStore } from '../replica/log/log.ts'
 import { LogWriteFailed } from '../replica/log/log.ts'
 import { openLog } from '../replica/log/store.ts'
 import { Member as ReplicaMember } from '../replica/member.ts'
 import type { Identity } from '../replica/membership/birth.ts'
-import { type Birth, firstDirectory } from '../replica/membership/birth-flow.ts'
-import { MembershipDesk } from '../replica/membership/desk.ts'
+import { type Bootstrap, firstDirectory } from '../replica/membership/birth-flow.ts'
+import { MembershipController } from '../replica/membership/desk.ts'
 import { admission, idsOf } from '../replica/membership/directory.ts'
-import { admitLevel } from '../replica/membership/level.ts'
-import { admitLife, LifeRefused, Lives } from '../replica/membership/lives.ts'
+import { admitClusterVersion } from '../replica/membership/level.ts'
+import { admitIncarnation, IncarnationRegistry, IncarnationRejected } from '../replica/membership/lives.ts'
 import { MembersMachine } from '../replica/membership/members-machine.ts'
-import type { Request } from '../replica/membership/requests.ts'
+import type { MembershipRequest } from '../replica/membership/requests.ts'
 import { restoreSnapshot } from '../replica/snapshots.ts'
 import { Transfers } from '../replica/transfer/streams.ts'
-import type { Bulletin } from '../replica-thread/bulletin.ts'
-import type { Parked, RingFeed } from '../replica-thread/feed.ts'
+import type { MemberReports } from '../replica-thread/bulletin.ts'
+import type { PendingRingBatch, RingFeed } from '../replica-thread/feed.ts'
 import { Roster } from '../replica-thread/roster.ts'
 import { clusterIdOf } from '../swarm/apply.ts'
 import { SwarmMachine } from '../swarm/machine.ts'
 import { SERVING, STARTING, STOPPING, WAITING } from '../threads/state.ts'
-import { Air, numberOfAddress } from './air.ts'
-import { birthOf } from './birth.ts'
-import { canaryLife, canaryLog, canaryRefusal } from './canaries.ts'
-import { bulletinOf, feedOf, viewOf } from './making.ts'
-import { type Frame, KEEPALIVE_MS, type Member, MISSED, type Place } from './place.ts'
+import { numberOfAddress, SimulatedNetwork } from './air.ts'
+import { simulatedBootstrap } from './birth.ts'
+import { canaryIncarnation, canaryLog, canaryRejection } from './canaries.ts'
+import { feedOf, memberReportsOf, viewOf } from './making.ts'
+import { type Frame, KEEPALIVE_MS, type Member, MISSED, type NodeEnvironment } from './place.ts'
 import { leaderTurn } from './restores.ts'
-import { watched } from './watched.ts'
+import { observedMachine } from './watched.ts'
 
-export const PARK_FOR_MS = 3500
+export const COMMIT_TIMEOUT_MS = 3500
 const LINGER_MS = 2
-/** How long a clean stop waits for what is under way, milliseconds. */
+/** How long a graceful stop waits for work in progress. */
 const STOP_WAIT_MS = 3000
 const HOUSEKEEPING_MS = 100
 const FLUSH_EVERY = 10
-/** Between two looks at what is to be done about members, milliseconds. */
-const TEND_MS = 1000
-/** Parts of a snapshot: small, so that a transfer has many. */
+/** Interval between rounds of membership maintenance. */
+const MAINTENANCE_MS = 1000
+/** Size of a snapshot part. It is small, so that a transfer has many. */
 const PART_BYTES = 2048
-/** Between two parts of a snapshot that is sent. */
-const BREATH_MS = 0.1
+/** Delay between two parts of an outgoing snapshot. */
+const PART_DELAY_MS = 0.1
 
-export const startMember = (place: Place): Member => new SimulatedMember(place)
+export const startMember = (place: NodeEnvironment): Member => new SimulatedMember(place)
 
 class SimulatedMember implements Member {
-  private readonly place: Place
-  private readonly air: Air
+  private readonly place: NodeEnvironment
+  private readonly network: SimulatedNetwork
   private readonly swarm: SwarmMachine
   private identity: Identity | null = null
   private members: MembersMachine | null = null
-  private desk: MembershipDesk | null = null
+  private controller: MembershipController | null = null
   private transfers: Transfers | null = null
-  private member: ReplicaMember<Parked> | null = null
+  private member: ReplicaMember<PendingRingBatch> | null = null
   private feed: RingFeed | null = null
-  private lives: Lives | null = null
-  private bulletin: Bulletin | null = null
+  private lives: IncarnationRegistry | null = null
+  private reports: MemberReports | null = null
   private log: LogStore | null = null
   private handle = 0
   private stopped = false
-  /** Told to stop in good order. */
+  /** Set once a graceful stop has been requested. */
   private ending: { readonly byMs: number; moved: boolean } | null = null
   private diskFails = false
-  /** The entry that changes the configuration now. */
+  /** Index of the configuration change being applied. */
   private configuring = 0
-  private tendMs = Number.NEGATIVE_INFINITY
+  private nextMaintenanceMs = Number.NEGATIVE_INFINITY
   private wakeUp: (() => void) | null = null
   private role = ''
-  private born = false
-  private births: Birth | null = null
+  private bootstrapped = false
+  private bootstrap: Bootstrap | null = null
   private roster: Roster | null = null
 
-  constructor(place: Place) {
+  constructor(place: NodeEnvironment) {
     this.place = place
-    this.air = new Air(place, async (bytes) => {
-      if (this.births === null) throw new Error('not yet')
-      return this.births.answer(bytes)
+    this.network = new SimulatedNetwork(place, async (bytes) => {
+      if (this.bootstrap === null) throw new Error('not yet')
+      return this.bootstrap.answer(bytes)
     })
     this.swarm = new SwarmMachine(
       place.store,
@@ -134,19 +133,19 @@ class SimulatedMember implements Member {
   get serving(): boolean {
     return this.member !== null
   }
-  /** Numbers of the members, as this one knows them. */
+  /** Node numbers of the members, as known to this one. */
   get others(): readonly number[] {
     if (this.member === null) return []
     const ids = new Set(idsOf(this.member.replica.confState))
     return this.members!.directory.members.filter((m) => ids.has(m.id)).map((m) => numberOfAddress(m.address))
   }
 
-  /** Voters; both halves of a joint configuration. */
+  /** Node numbers of the voters, with one list per half of a joint configuration. */
   get sets(): readonly (readonly number[])[] {
     if (this.member === null) return []
     const { voters, votersOutgoing } = this.member.replica.confState
     return [voters, votersOutgoing]
-      .map((ids) => ids.map((id) => this.air.numberOf(id)))
+      .map((ids) => ids.map((id) => this.network.numberOf(id)))
       .filter((s) => s.length > 0)
   }
 
@@ -167,21 +166,21 @@ class SimulatedMember implements Member {
   }
 
   private async run(): Promise<void> {
-    const { place, air, swarm } = this
+    const { place, network: air, swarm } = this
     place.control.setState(STARTING)
     const log = canaryLog(place.canary, await openLog(place.disk, { group: 0, loose: false }))
     this.log = log
-    this.births = birthOf(
+    this.bootstrap = simulatedBootstrap(
       place,
       log,
       (address, question) => air.ask(address, question),
       (ms) => this.pause(ms),
     )
-    const identity = await this.births.run()
+    const identity = await this.bootstrap.run()
     this.identity = identity
     place.identified(identity.memberId)
     const members = new MembersMachine(
-      watched(place, swarm, () => this.member),
+      observedMachine(place, swarm, () => this.member),
       firstDirectory(identity),
       (id) => this.forget(id),
     )
@@ -193,40 +192,40 @@ class SimulatedMember implements Member {
     place.witness.restored(log.snapshot?.index ?? 0)
     const nonce = place.random.word().toString(16)
     const life = { nonce, incarnation, began: log.began, lastIndex: log.lastIndex }
-    this.lives = new Lives(identity.memberId, life, log.lives)
-    this.feed = feedOf(place, swarm, identity, incarnation, () => this.isBorn())
+    this.lives = new IncarnationRegistry(identity.memberId, life, log.lives)
+    this.feed = feedOf(place, swarm, identity, incarnation, () => this.isBootstrapped())
     const draining = (): boolean => false
     this.roster = new Roster({ members, draining, level: () => place.store.level, alone: 0 })
     const member = this.makeMember(identity, incarnation, log, members)
     this.member = member
-    this.desk = new MembershipDesk({
+    this.controller = new MembershipController({
       identity,
-      view: () => viewOf(place, identity, member, members, air, this.bulletin!),
+      view: () => viewOf(place, identity, member, members, air, this.reports!),
       level: () => place.store.level,
       propose: (change) => member.proposeConfChange(change),
       transfer: (to) => member.transfer(to, place.clock.now()),
       changed: () => place.note('members', ...new Set(this.sets.flat())),
     })
-    this.bulletin = bulletinOf(identity, log, member, this.lives, air)
+    this.reports = memberReportsOf(identity, log, member, this.lives, air)
     this.connect(identity, log, member)
     air.follow(members.directory, identity.memberId)
     this.abandonLate(0)
-    await drive(this.surroundings(log, member), newDriven()).catch((error: unknown) =>
+    await drive(this.surroundings(log, member), newDriveStats()).catch((error: unknown) =>
       this.refused(error, log),
     )
     await this.end(log, member)
   }
 
-  /** As replica-thread/running.ts does. */
+  /** Persists a rejection of this incarnation and rethrows, as in replica-thread/running.ts. */
   private async refused(error: unknown, log: LogStore): Promise<never> {
-    if (error instanceof LifeRefused) {
+    if (error instanceof IncarnationRejected) {
       this.lives!.condemn(error.message)
       await this.lives!.save(log)
     }
     throw error
   }
 
-  /** As replica-thread/ending.ts does: leadership elsewhere, what was taken decided, or time is up. */
+  /** Returns true if a graceful stop can finish, as in replica-thread/ending.ts. */
   private mayEnd(): boolean {
     const { ending, place } = this
     const member = this.member!
@@ -240,7 +239,7 @@ class SimulatedMember implements Member {
     return !member.transferring && (this.feed!.idle || member.removed)
   }
 
-  private async end(log: LogStore, member: ReplicaMember<Parked>): Promise<void> {
+  private async end(log: LogStore, member: ReplicaMember<PendingRingBatch>): Promise<void> {
     const { place, feed, transfers } = this
     place.control.setState(STOPPING)
     member.replica.proposals.abandon()
@@ -258,11 +257,11 @@ class SimulatedMember implements Member {
     incarnation: number,
     log: LogStore,
     machine: MembersMachine,
-  ): ReplicaMember<Parked> {
-    const { place, air } = this
-    return new ReplicaMember<Parked>(
+  ): ReplicaMember<PendingRingBatch> {
+    const { place, network: air } = this
+    return new ReplicaMember<PendingRingBatch>(
       {
-        // The only place where the group's number is told: it ends with the process.
+        // Capture the group's handle, so that it can be destroyed when the process ends.
         core: { ...place.core, create: (options) => (this.handle = place.core.create(options)) },
         ...{ group: 0, id: identity.memberId, incarnation, log, machine, feed: this.feed!, transport: air },
         snapshots: {
@@ -271,14 +270,14 @@ class SimulatedMember implements Member {
           },
           arrived: (from, message) => this.transfers!.arrived(from, message),
         },
-        ...{ keepaliveMs: KEEPALIVE_MS, missed: MISSED, lingerMs: LINGER_MS, parkForMs: PARK_FOR_MS },
+        ...{ keepaliveMs: KEEPALIVE_MS, missed: MISSED, lingerMs: LINGER_MS, parkForMs: COMMIT_TIMEOUT_MS },
         ...{ loose: false, snapshotLogBytes: place.snapshotLogBytes, preferHighest: place.preferHighest },
         fresh: incarnation === 1 || place.canary === 'votes-after-restart',
         level: () => place.store.level,
         preference: (id) => this.roster!.preference(id),
         onLeading: (leads) => {
           place.note(leads ? 'leads' : 'leadsNoMore', this.term)
-          this.lives!.leads(leads, (id, nonce) => this.air.isHere(id, nonce))
+          this.lives!.leads(leads, (id, nonce) => this.network.isHere(id, nonce))
           if (!leads) this.transfers?.only(null)
         },
         onConfState: (confState, entry) => this.configured(confState, entry),
@@ -287,8 +286,8 @@ class SimulatedMember implements Member {
     )
   }
 
-  private connect(identity: Identity, log: LogStore, member: ReplicaMember<Parked>): void {
-    const { place, air } = this
+  private connect(identity: Identity, log: LogStore, member: ReplicaMember<PendingRingBatch>): void {
+    const { place, network: air } = this
     const { clock } = place
     const { replica } = member
     this.transfers = new Transfers({
@@ -296,7 +295,7 @@ class SimulatedMember implements Member {
       log,
       transport: air,
       now: () => clock.now(),
-      breathe: () => this.pause(BREATH_MS),
+      breathe: () => this.pause(PART_DELAY_MS),
       report: (to, ok) => this.wakeAfter(() => member.reportSnapshot(to, ok)),
       pin: (index) => replica.snapshots.pin(index),
       retake: () => void replica.snapshots.take(replica.applied, replica.confState).catch(() => {}),
@@ -305,46 +304,46 @@ class SimulatedMember implements Member {
       install: (message, record) => this.wakeAfter(() => member.stepSnapshot(message, record, clock.now())),
       partBytes: PART_BYTES,
     })
-    const { lives, bulletin } = this
+    const { lives, reports: bulletin } = this
     air.serve(identity.clusterId, identity.memberId, lives!.life, {
       frame: (frame) => {
-        const word = bulletin!.take(frame)
+        const report = bulletin!.take(frame)
         const { leader, term } = replica.status
         const by = frame.from === leader && frame.term === term ? { id: leader, term } : null
-        if (word !== null) for (const id of lives!.told(word.lives, by)) air.turnOut(id)
+        if (report !== null) for (const id of lives!.told(report.lives, by)) air.turnOut(id)
         member.receive(frame, clock.now())
       },
       received: () => this.wakeAfter(() => this.publish()),
       stamp: (to, stamp) => member.stamp(to, stamp),
       admit: (hello, rival) =>
-        canaryRefusal(place.canary, place.random) ??
+        canaryRejection(place.canary, place.random) ??
         admission(this.members!.directory, replica.confState, replica.applied, hello) ??
-        canaryLife(place.canary, admitLife(lives!, replica, hello, rival)) ??
-        admitLevel(member.peers, place.store.level, hello),
+        canaryIncarnation(place.canary, admitIncarnation(lives!, replica, hello, rival)) ??
+        admitClusterVersion(member.peers, place.store.level, hello),
       connected: (id) => this.wakeAfter(() => member.connected(id)),
       started: (id) => member.peerStarted(id),
-      refused: (_id, refusal) => {
-        if (refusal.final === true) this.wakeAfter(() => member.refuse(refusal.sentence))
-        if (refusal.code !== 'removed member') return
+      refused: (_id, rejection) => {
+        if (rejection.final === true) this.wakeAfter(() => member.refuse(rejection.sentence))
+        if (rejection.code !== 'removed member') return
         place.witness.dismissed()
         member.leave(clock.now())
       },
       stream: (begin) => this.transfers!.stream(begin),
       standing: (said) => lives!.standing(said),
       leader: () => replica.status.leader,
-      question: (question) => this.desk!.answer(question),
+      question: (question) => this.controller!.answer(question),
     })
   }
 
   private wakeAfter(what: () => void): void {
-    // What comes late to a process that has ended meets nobody.
+    // Ignore callbacks that arrive after the process has ended.
     if (this.stopped) return
     what()
     this.wakeUp?.()
   }
 
   private configured(confState: ConfState, entry: Entry | null): void {
-    const { members, air, identity } = this
+    const { members, network: air, identity } = this
     this.configuring = entry?.index ?? 0
     members!.configured(confState, entry)
     this.roster!.rank()
@@ -358,7 +357,7 @@ class SimulatedMember implements Member {
     this.place.witness.forgot(id, this.configuring)
   }
 
-  private surroundings(log: LogStore, member: ReplicaMember<Parked>): Parameters<typeof drive>[0] {
+  private surroundings(log: LogStore, member: ReplicaMember<PendingRingBatch>): Parameters<typeof drive>[0] {
     const { clock } = this.place
     return {
       member,
@@ -375,7 +374,7 @@ class SimulatedMember implements Member {
     }
   }
 
-  /** Tells front end and world where the member stands now. */
+  /** Publishes the member's current state to the front end and the checkers. */
   private publish(): void {
     const { place, member } = this
     const { control, clock } = place
@@ -383,14 +382,15 @@ class SimulatedMember implements Member {
     const now = `${role} ${term} ${leader}`
     if (now !== this.role) {
       this.role = now
-      place.witness.role(role, term, this.air.numberOf(leader))
+      place.witness.role(role, term, this.network.numberOf(leader))
     }
-    const careless = member!.replica.leads ? 'lease-not-checked' : 'follower-needs-no-lease'
-    const unchecked = place.canary === careless
+    const leaseCanary = member!.replica.leads ? 'lease-not-checked' : 'follower-needs-no-lease'
+    const unchecked = place.canary === leaseCanary
     control.setLeaseUntil(unchecked ? Number.POSITIVE_INFINITY : member!.leaseUntilMs)
     const full = member!.refusing || this.diskFails
     if (control.diskFull !== full) control.setDiskFull(full)
-    const serving = this.isBorn() && this.ending === null && (unchecked || member!.mayAnswer(clock.now()))
+    const serving =
+      this.isBootstrapped() && this.ending === null && (unchecked || member!.mayAnswer(clock.now()))
     if (!serving) {
       if (control.state === SERVING) control.setState(WAITING)
       return
@@ -400,18 +400,18 @@ class SimulatedMember implements Member {
     place.wakeFrontEnd()
   }
 
-  private isBorn(): boolean {
-    this.born ||= clusterIdOf(this.place.store) !== ''
-    return this.born
+  private isBootstrapped(): boolean {
+    this.bootstrapped ||= clusterIdOf(this.place.store) !== ''
+    return this.bootstrapped
   }
 
-  /** What goes on beside Raft. */
+  /** Runs work outside Raft between loop iterations. */
   private between(nowMs: number): void {
-    const { transfers, desk, member } = this
+    const { transfers, controller: desk, member } = this
     if (transfers!.due() <= nowMs) transfers!.turn(nowMs)
-    if (nowMs < this.tendMs) return
-    this.tendMs = nowMs + TEND_MS
-    this.bulletin!.tell(nowMs)
+    if (nowMs < this.nextMaintenanceMs) return
+    this.nextMaintenanceMs = nowMs + MAINTENANCE_MS
+    this.reports!.tell(nowMs)
     void this.lives!.save(this.log!)
     if (!member!.replica.leads) return
     if (desk!.due <= nowMs) void desk!.turn(nowMs).catch(() => {})
@@ -461,20 +461,20 @@ class SimulatedMember implements Member {
 
   receive(from: number, frame: Frame): void {
     if (this.stopped) return
-    this.air.receive(from, frame)
+    this.network.receive(from, frame)
     this.wakeUp?.()
   }
 
   broken(member: number, channel: number): void {
-    if (!this.stopped) this.air.broken(member, channel)
+    if (!this.stopped) this.network.broken(member, channel)
   }
 
   connected(member: number, channel: number): void {
-    if (!this.stopped) this.air.connected(member, channel)
+    if (!this.stopped) this.network.connected(member, channel)
   }
 
   left(member: number): void {
-    if (!this.stopped) this.air.left(member)
+    if (!this.stopped) this.network.left(member)
   }
 
   finish(): void {
@@ -484,10 +484,10 @@ class SimulatedMember implements Member {
     this.wakeUp?.()
   }
 
-  change(request: Request): void {
-    if (this.desk === null || !this.leads) return
+  change(request: MembershipRequest): void {
+    if (this.controller === null || !this.leads) return
     this.place.note('change', CHANGES.indexOf(request.kind))
-    void this.desk.request(request)
+    void this.controller.request(request)
     this.wakeUp?.()
   }
 }

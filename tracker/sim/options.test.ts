@@ -1,10 +1,10 @@
-// What the simulator's command takes, and what it says to type.
+// Tests the simulator's command-line options and its replay commands.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { readOptions, replay, runOf, Sums } from './options.ts'
+import { RunTotals, readOptions, replay, runOf } from './options.ts'
 
-test('without options: two hundred seeds from the first, both sizes; a seed alone is one run in one process', () => {
+test('defaults to 200 seeds with mixed cluster sizes; --seed runs one seed in one process', () => {
   const plain = readOptions([], 0)!
   assert.deepEqual([plain.from, plain.seeds, plain.members, plain.hours], [1, 200, 'mixed', 0])
   const sizes = [1, 2, 3, 4, 5, 6].map((seed) => runOf(plain, seed).members)
@@ -13,7 +13,7 @@ test('without options: two hundred seeds from the first, both sizes; a seed alon
   assert.deepEqual([one.from, one.seeds, one.jobs], [9, 1, 1])
 })
 
-test('a soak begins where nobody has been', () => {
+test('a soak run starts at a seed derived from the current time', () => {
   const at = (seconds: number): number => readOptions(['--hours', '1'], seconds)!.from
   assert.ok(at(1_700_000_001) > at(1_700_000_000))
 })
@@ -26,7 +26,7 @@ for (const wrong of [
   '--canary none',
   '--faults kill,none',
 ])
-  test(`${wrong} is refused with its name`, () => {
+  test(`${wrong} is rejected with an error that names it`, () => {
     const [option, value] = wrong.split(' ')
     assert.throws(() => readOptions([option!, value!], 0), {
       name: 'RangeError',
@@ -34,7 +34,7 @@ for (const wrong of [
     })
   })
 
-test('what is said to be typed again means the same run', () => {
+test('the printed replay command reproduces the run', () => {
   const args = [
     '--seed',
     '7',
@@ -52,8 +52,8 @@ test('what is said to be typed again means the same run', () => {
   assert.deepEqual(runOf(readOptions(typed, 0)!, 7), run)
 })
 
-test('the last line is plain, and failures are listed by seed with what to type', () => {
-  const sums = new Sums()
+test('the summary lists failures by seed with replay commands, and ends with the totals', () => {
+  const sums = new RunTotals()
   const o = readOptions(['--members', '3', '--jobs', '1'], 0)!
   const outcome = {
     violation: null,

@@ -1,5 +1,4 @@
-// What the simulator's command is asked for, and what it says to people: options, help, failures, sums.
-// Refuses: to run anything.
+// The simulator's command line: option parsing, help, failure reports and the summary.
 
 import { availableParallelism } from 'node:os'
 import { parseArgs } from 'node:util'
@@ -43,8 +42,8 @@ export type SimOptions = {
 }
 
 /**
- * `nowSeconds`: of the wall clock, where a soak begins. Throws RangeError or TypeError, with what is wrong.
- * Null: help.
+ * Parses the arguments. Returns null for `--help`. `nowSeconds` is the wall-clock time, from which a soak run
+ * derives its first seed. Throws RangeError or TypeError for invalid options.
  */
 export const readOptions = (args: readonly string[], nowSeconds: number): SimOptions | null => {
   const { values } = parseArgs({
@@ -87,10 +86,10 @@ const number = (name: string, text: string): number => {
   return n
 }
 
-const whole = (name: string, text: string, least: number): number => {
+const whole = (name: string, text: string, min: number): number => {
   const n = number(name, text)
-  if (!Number.isSafeInteger(n) || n < least)
-    throw new RangeError(`--${name} wants a whole number from ${least}, not "${text}"`)
+  if (!Number.isSafeInteger(n) || n < min)
+    throw new RangeError(`--${name} wants a whole number from ${min}, not "${text}"`)
   return n
 }
 
@@ -107,7 +106,10 @@ const canaryOf = (name: string | undefined): Canary | null => {
   return name as Canary
 }
 
-/** Names of faults, with commas between them; undefined: all. Throws RangeError. */
+/**
+ * Parses a comma-separated list of fault names. Returns null, meaning all faults, for undefined. Throws
+ * RangeError for an unknown name.
+ */
 export const faultsOf = (names: string | undefined): readonly Fault[] | null => {
   if (names === undefined) return null
   return names.split(',').map((name) => {
@@ -117,7 +119,7 @@ export const faultsOf = (names: string | undefined): readonly Fault[] | null => 
   })
 }
 
-/** What is run of a seed: with `mixed` every third has five members. */
+/** Returns the run options for a seed. With `mixed`, every third seed has five members. */
 export const runOf = (
   o: Pick<SimOptions, 'members' | 'ticks' | 'canary' | 'faults'>,
   seed: number,
@@ -132,13 +134,13 @@ export const runOf = (
 
 type Run = Omit<RunOptions, 'print'>
 
-/** What to type to see a failure again. */
+/** Returns the command that replays a run. */
 export const replay = (run: Run): string =>
   `npm run sim -- --seed ${run.seed} --members ${run.members} --ticks ${run.ticks}` +
   `${run.canary === null ? '' : ` --canary ${run.canary}`}` +
   `${run.faults === null ? '' : ` --faults ${run.faults.join(',')}`} --trace`
 
-/** Lines of the trace shown of a failure. */
+/** Number of trace lines shown for a failure. */
 const TRACE_LINES = 120
 
 export const describeFailure = (run: Run, outcome: Outcome): string =>
@@ -153,7 +155,7 @@ export const describeFailure = (run: Run, outcome: Outcome): string =>
     '',
   ].join('\n')
 
-/** What a summary says happened: a simulation in which some of it never does is not worth much. */
+/** Events counted in the summary, which shows whether the runs exercised them. */
 const COUNTED: readonly (readonly [EventKind, string])[] = [
   ['leads', 'reigns'],
   ['restored', 'starts'],
@@ -172,8 +174,8 @@ const COUNTED: readonly (readonly [EventKind, string])[] = [
   ['lost', 'lost messages'],
 ]
 
-/** Sums over many runs. */
-export class Sums {
+/** Totals over many runs. */
+export class RunTotals {
   passed = 0
   readonly failed: { readonly run: Run; readonly sentence: string }[] = []
   private answers = 0
@@ -199,7 +201,7 @@ export class Sums {
     else this.failed.push({ run, sentence: outcome.violation.split('\n')[0]! })
   }
 
-  /** In a line, while it goes on. */
+  /** Returns a one-line progress report. */
   progress(seconds: number): string {
     return `${this.runs} seeds, ${this.failed.length} failed, ${(this.runs / seconds).toFixed(1)} a second`
   }

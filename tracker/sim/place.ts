@@ -1,24 +1,24 @@
-// What a simulated world gives to one life of a member, and what it wants of it: the seam behind which any
-// shell around the replica can be put. Refuses: to know what the shell does.
+// The interface between the simulator and one incarnation of a member: the environment that the member gets,
+// and what it must expose.
 
 import type { Core } from '@skep/raft'
 import type { MemberClock } from '@skep/testing/clock.ts'
 import type { Random } from '@skep/testing/random.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
-import type { Request } from '../replica/membership/requests.ts'
-import type { Birth } from '../swarm/entry.ts'
+import type { MembershipRequest } from '../replica/membership/requests.ts'
+import type { BootstrapRecord } from '../swarm/entry.ts'
 import type { Store } from '../swarm/store.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import type { Control } from '../threads/state.ts'
 import type { Restores } from './restores.ts'
-import type { Tickets } from './tickets.ts'
+import type { SimulatedPasskey } from './tickets.ts'
 import type { EventKind } from './trace.ts'
 
 export const KEEPALIVE_MS = 1000
-/** Keepalives without which a leader is taken for dead. */
+/** Number of missed keepalives after which the leader is considered dead. */
 export const MISSED = 2
 
-/** Known bugs that can be switched on: a simulator that does not find them is none. */
+/** Canaries: bugs that can be injected to verify that the simulator detects them. */
 export const CANARIES = {
   'answers-before-commit': 'a change counts as applied once it is proposed',
   'lease-not-checked': 'a leader answers as long as it takes itself for one',
@@ -40,44 +40,44 @@ export const CANARIES = {
 } as const
 export type Canary = keyof typeof CANARIES
 
-/** A message between members. All but the label is the shell's own affair. */
+/** A message between members. The simulator reads only these fields. */
 export interface Frame {
-  /** Of the connection that carries it, in order and once; null: a datagram. */
+  /** The channel of the connection that delivers it once and in order, or null for a datagram. */
   readonly channel: number | null
-  /** It goes back over what the receiver has dialled, to whoever that was. */
+  /** True for a response, which goes to the node that dialed even if another has taken its address. */
   readonly reply?: boolean
-  /** For the trace: type, term, index, entries. */
+  /** Trace fields: type, term, index and number of entries. */
   readonly label: readonly [number, number, number, number]
 }
 
-/** What checkers want to hear of a member, as it happens. */
+/** Observer through which a member reports events to the checkers. */
 export interface Witness {
-  /** The table is as of `index`: nothing (0), or a snapshot's. What follows is applied to it. */
+  /** The table was reset to a snapshot at `index`, or to the empty state for 0. */
   restored(index: number): void
-  /** Batches of this life carry this incarnation from now on. */
+  /** The process uses this incarnation number for its batches. */
   incarnation(incarnation: number): void
   applied(index: number, term: number, data: Uint8Array): void
-  /** A member was removed by entry `index`: what the table knew of its batches is forgotten. */
+  /** Entry `index` removed a member, and the table has dropped its batch numbers. */
   forgot(id: number, index: number): void
   role(role: string, term: number, leader: number): void
-  /** Another member has told it that it was removed. */
+  /** Another member has told this one that it was removed. */
   dismissed(): void
 }
 
-export type Place = {
-  /** 1 to N: what people call it. */
+export type NodeEnvironment = {
+  /** Node number, starting at 1. */
   readonly number: number
-  /** Which life of the member this is, from 1. */
+  /** Number of starts of this node, including this one. */
   readonly life: number
   readonly name: string
   readonly address: string
-  /** Who forms the cluster; none for a newcomer, who is told whom to ask. */
+  /** The initial members. Empty for a joining replica, which uses `join`. */
   readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
   readonly join: readonly string[] | null
   readonly maxVoters: number
-  /** The highest level that the version it runs supports. */
+  /** The highest cluster version that this process supports. */
   readonly level: number
-  readonly birth: (clusterId: string, level: number) => Birth
+  readonly birth: (clusterId: string, level: number) => BootstrapRecord
   readonly core: Core
   readonly clock: MemberClock
   readonly random: Random
@@ -86,72 +86,75 @@ export type Place = {
   readonly control: Control
   readonly producers: readonly ProducerBuffers[]
   readonly snapshotLogBytes: number
-  /** The highest caught-up ID is to lead. */
+  /** If true, the caught-up member with the highest number should lead. */
   readonly preferHighest: boolean
   readonly witness: Witness
-  /** Of the whole world: who leads restores. */
+  /** Shared by all nodes. The current leader performs the restores. */
   readonly restores: Restores
-  readonly tickets: Tickets
+  readonly tickets: SimulatedPasskey
   readonly canary: Canary | null
-  /** Its Raft ID is known. */
+  /** Reports the member's Raft ID. */
   identified(id: number): void
   note(kind: EventKind, ...numbers: number[]): void
-  /** `to`: a member's number. */
+  /** Sends a message to node `to`. */
   send(to: number, frame: Frame): void
-  /** That connection to `to` does not stand, and whoever would send over it knows. */
+  /** Returns true if the connection to `to` is down and the sender knows it. */
   isDown(to: number, channel: number): boolean
-  /** The connection that `from` has made to this member ends here. */
+  /** Breaks the connection that `from` has dialed to this member. */
   breaks(from: number, channel: number): void
   wakeFrontEnd(): void
-  /** Something asynchronous goes on now: it is let run before time passes. */
+  /** Signals that asynchronous work is pending, which must run before time advances. */
   stir(): void
   /**
-   * The process has ended by itself; `bug` false: a disk that takes nothing, and whoever started it tries
-   * again.
+   * Reports that the process has exited on its own. `bug` is false for a disk failure, after which it is
+   * restarted.
    */
   ended(error: unknown, bug: boolean): void
-  /** The process was told to stop, and has. */
+  /** Reports that a requested stop has finished. */
   stopped(): void
 }
 
-/** One life of a member. */
+/** One incarnation of a simulated member. */
 export interface Member {
   receive(from: number, frame: Frame): void
-  /** What was sent to or by `member` over this connection may not have arrived. */
+  /** The connection to or from `member` broke, and messages on it may have been lost. */
   broken(member: number, channel: number): void
-  /** That connection stands again. */
+  /** The connection was reestablished. */
   connected(member: number, channel: number): void
-  /** The process at the other end is gone: its connections ended. */
+  /** The process on node `member` has ended, and its connections are closed. */
   left(member: number): void
-  /** A request to change who is a member, or who leads. */
-  change(request: Request): void
-  /** Changes or touches wait in the rings. */
+  /** Submits a membership or leadership request. */
+  change(request: MembershipRequest): void
+  /** Signals that changes or refreshes are waiting in the rings. */
   wake(): void
-  /** It is to stop in good order; `stopped` follows. */
+  /** Requests a graceful stop. The member calls `stopped` when it is done. */
   finish(): void
-  /** The process is gone: nothing of it may act any more. */
+  /** Kills the process. None of its callbacks may act afterwards. */
   stop(): void
-  /** It takes connections. */
+  /** True if it accepts connections. */
   readonly serving: boolean
-  /** Numbers of members and of voters (both sets of a joint configuration), as this one has applied them. */
+  /** Node numbers of all members in its applied configuration. */
   readonly others: readonly number[]
-  /** Numbers of the voters; both halves of a joint configuration. */
+  /** Node numbers of the voters, with one list per half of a joint configuration. */
   readonly sets: readonly (readonly number[])[]
-  /** A change of the configuration is half done. */
+  /** True while it is in a joint configuration. */
   readonly joint: boolean
-  /** All that is in its log is applied: no change of members is under way. */
+  /** True if its whole log is applied, so that no membership change is pending. */
   readonly level: boolean
-  /** Raft has made it the leader; it leads once an entry of its term is applied. */
+  /** True if Raft has elected it. `leads` also requires an applied entry of its term. */
   readonly elected: boolean
-  /** As of the last turn. */
+  /** True if it was the leader as of its last loop iteration. */
   readonly leads: boolean
   readonly term: number
   readonly applied: number
-  /** Batches of its log that are on disk. */
+  /** Number of its log batches that are durable. */
   readonly synced: number
-  /** So many batches of that member's log are known to have been synced; -1: another life of it counts. */
+  /**
+   * Returns the number of synced batches recorded for that member, or -1 if that incarnation is not the
+   * recorded one.
+   */
   remembered(of: Member): number
-  /** What tells this life from all others. */
+  /** The unique nonce of this incarnation. */
   readonly nonce: string
 }
-export type StartMember = (place: Place) => Member
+export type StartMember = (environment: NodeEnvironment) => Member

@@ -1,56 +1,67 @@
-// Restores into a simulated cluster: what a leader held a while ago takes the place of what there is, through
-// the real log and the real table (control/restoring.ts does it in a process). Whatever stands in the way
-// ends it. Refuses: to be whole in any way but one by one: each torrent is a sheet of its own, so that there
-// are many.
+// Online restores in a simulated cluster: an earlier copy of a leader's table replaces the current one,
+// through the real log and table. control/restoring.ts does this in production. A failed proposal aborts the
+// restore. Each record is sent as its own chunk, so that a restore has many.
 
 import type { Member } from '../replica/member.ts'
 import type { Directory } from '../replica/membership/directory.ts'
-import { replaceEntry, sheetEntry } from '../swarm/entry.ts'
+import { replaceEntry, restoreChunkEntry } from '../swarm/entry.ts'
 import { REPLACED_FROM } from '../swarm/replace.ts'
-import { recordWords, sheetsOf } from '../swarm/sheets.ts'
-import type { Place } from './place.ts'
-import { raiseLevel } from './upgrade.ts'
+import { recordWords, restoreChunksOf } from '../swarm/sheets.ts'
+import type { NodeEnvironment } from './place.ts'
+import { raiseClusterVersion } from './upgrade.ts'
 
 type Leader = Pick<Member<unknown>, 'peers' | 'others' | 'propose'>
 
 export class Restores {
-  private asked = false
+  private requested = false
   private saved: readonly Int32Array[] | null = null
 
-  /** Whoever leads next looks at it. */
+  /** Requests a restore, which the next leader to check performs. */
   ask(): void {
-    this.asked = true
+    this.requested = true
   }
 
-  /** The first one that is asked for saves, the others restore what the one before them has saved. */
-  turn(place: Place, member: Leader): void {
-    if (!this.asked || place.store.level < REPLACED_FROM) return
-    this.asked = false
-    const sheets = this.saved
-    this.saved = [...sheetsOf(place.store)].flatMap(oneByOne)
-    if (sheets !== null) void restore(place, member, sheets)
+  /**
+   * Handles a pending request: saves the current table, and restores the one saved by the previous request,
+   * if any.
+   */
+  turn(environment: NodeEnvironment, member: Leader): void {
+    if (!this.requested || environment.store.level < REPLACED_FROM) return
+    this.requested = false
+    const chunks = this.saved
+    this.saved = [...restoreChunksOf(environment.store)].flatMap(splitRecords)
+    if (chunks !== null) void restore(environment, member, chunks)
   }
 }
 
-async function restore(place: Place, member: Leader, sheets: readonly Int32Array[]): Promise<void> {
-  const id = [place.random.word() | 0, place.random.word() | 0] as const
-  place.note('restore', sheets.length)
-  for (const [number, sheet] of sheets.entries())
-    if ((await member.propose(sheetEntry(id, number, sheet))) !== 'committed') return
-  await member.propose(replaceEntry(id, sheets.length, false))
+async function restore(
+  environment: NodeEnvironment,
+  member: Leader,
+  chunks: readonly Int32Array[],
+): Promise<void> {
+  const id = [environment.random.word() | 0, environment.random.word() | 0] as const
+  environment.note('restore', chunks.length)
+  for (const [number, chunk] of chunks.entries())
+    if ((await member.propose(restoreChunkEntry(id, number, chunk))) !== 'committed') return
+  await member.propose(replaceEntry(id, chunks.length, false))
 }
 
-/** A record that goes on with the torrent before it stays with it. */
-function oneByOne(sheet: Int32Array): Int32Array[] {
+/** Splits a chunk into one chunk per record. */
+function splitRecords(chunk: Int32Array): Int32Array[] {
   const found: Int32Array[] = []
-  for (let at = 0; at < sheet.length; at += recordWords(sheet, at))
-    found.push(sheet.slice(at, at + recordWords(sheet, at)))
+  for (let at = 0; at < chunk.length; at += recordWords(chunk, at))
+    found.push(chunk.slice(at, at + recordWords(chunk, at)))
   return found
 }
 
-/** What a member that leads does now and then. */
-export function leaderTurn(place: Place, member: Leader, directory: Directory, deadAfterMs: number): void {
-  raiseLevel(place, member, directory, deadAfterMs)
-  place.restores.turn(place, member)
-  place.tickets.turn(place, member)
+/** Runs the leader's periodic tasks: version upgrade, restore and passkey creation. */
+export function leaderTurn(
+  environment: NodeEnvironment,
+  member: Leader,
+  directory: Directory,
+  deadAfterMs: number,
+): void {
+  raiseClusterVersion(environment, member, directory, deadAfterMs)
+  environment.restores.turn(environment, member)
+  environment.tickets.turn(environment, member)
 }

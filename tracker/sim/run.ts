@@ -1,6 +1,5 @@
-// One simulated life of a cluster: some time with faults, then everything heals, and it has to serve again
-// within a bound, with nothing forgotten. Refuses: to judge; checkers.ts does, and it is asked after every
-// event.
+// Runs one simulation: a period with faults, then healing, after which the cluster must serve again within a
+// time limit and have lost nothing. The checkers are consulted after every event.
 
 import { type Core, loadCore, RaftPanic } from '@skep/raft'
 import { Random } from '@skep/testing/random.ts'
@@ -13,18 +12,18 @@ import type { EventKind } from './trace.ts'
 export type RunOptions = {
   readonly seed: number
   readonly members: number
-  /** How long things go wrong, in ticks of Raft (100 ms). */
+  /** Duration of the fault period in Raft ticks (100 ms). */
   readonly ticks: number
   readonly canary: Canary | null
-  /** Only these go wrong; null: what the seed draws. */
+  /** The faults to inject, or null to draw them from the seed. */
   readonly faults: readonly Fault[] | null
   readonly print: ((line: string) => void) | null
 }
 
 export type Outcome = {
-  /** Null: nothing was wrong. */
+  /** The first violated invariant, or null. */
   readonly violation: string | null
-  /** What was drawn for this seed, in words. */
+  /** Description of the fault plan drawn for this seed. */
   readonly plan: string
   readonly trace: readonly string[]
   readonly hash: number
@@ -32,25 +31,28 @@ export type Outcome = {
   readonly answers: number
   readonly changes: number
   readonly faults: number
-  /** How often what happened. */
+  /** Number of events of each kind. */
   readonly counts: ReadonlyMap<EventKind, number>
-  /** Simulated, milliseconds; of it after healing, until all was well. */
+  /** Total simulated time. `healedMs` is the part from healing to full recovery. */
   readonly ms: number
   readonly healedMs: number
 }
 
 const TICK_MS = 100
-/** After healing, everybody must have been answered by then, and all members hold the same, milliseconds. */
+/** Time limit after healing for all clients to get a response and all members to converge. */
 export const PROGRESS_MS = 30_000
-/** A cluster that nothing disturbs is born by then, milliseconds. */
-const BIRTH_MS = 10_000
+/** Time limit for an undisturbed cluster to bootstrap. */
+const BOOTSTRAP_TIMEOUT_MS = 10_000
 const QUIET_MS = 500
-/** More events than any run has: something turns in circles at one moment. */
-const EVENTS_MOST = 2_000_000
+/** Event limit that detects a livelock. */
+const MAX_EVENTS = 2_000_000
 
 let shared: { core: Core; chance: { unit(): number } } | null = null
 
-/** One instance for all runs of a process: groups do not meet, and chance is set anew for each run. */
+/**
+ * Returns the core that all runs of a process share, after pointing its random source at this run's
+ * generator.
+ */
 export const coreFor = async (random: Random): Promise<Core> => {
   if (shared === null) {
     const chance = { unit: () => 0.5 }
@@ -83,7 +85,7 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
     upgrades: random.chance(0.6),
     maxVoters: options.members + random.pick([0, 0, 2]),
     pace: { syncMs: random.pick([0.2, 1, 8]), syncJitterMs: random.pick([0.1, 4]) },
-    // A clock that jumps is wrong enough.
+    // Clock jumps use up the tolerated clock error, so add no drift to them.
     drift: jumps ? 0 : random.pick([0, 0.005, 0.04]),
     canary: options.canary,
     changesPerSecond: 0,
@@ -92,11 +94,12 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
     print: options.print,
   })
   const { checkers, trace, clock } = cluster
-  // Of a chance of its own: older seeds stay what they are.
+  // Use a separate generator, so that existing seeds keep their behavior.
   cluster.tickets.on = new Random(~options.seed).chance(0.6)
   cluster.begin()
-  // Most clusters are born in peace; some are not.
-  if (random.chance(0.8)) await until(cluster, () => cluster.leader() !== 0 || clock.now() > BIRTH_MS)
+  // Most runs bootstrap before the faults start.
+  if (random.chance(0.8))
+    await until(cluster, () => cluster.leader() !== 0 || clock.now() > BOOTSTRAP_TIMEOUT_MS)
   const faults = new Faults(cluster, plan, random.fork())
   const ends = clock.now() + options.ticks * TICK_MS
   await until(cluster, () => clock.next() > ends)
@@ -119,48 +122,49 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
   }
 }
 
-/** Lets the world go on until `done`, or something is found. */
+/** Runs the simulation until `done` returns true or a violation is found. */
 export const until = async (cluster: Cluster, done: () => boolean): Promise<void> => {
   for (let n = 0; cluster.checkers.violation === null && !done(); n++) {
-    if (n === EVENTS_MOST)
-      return cluster.checkers.fail(`more than ${EVENTS_MOST} events: it turns in circles`)
+    if (n === MAX_EVENTS) return cluster.checkers.fail(`more than ${MAX_EVENTS} events: it turns in circles`)
     try {
       if (!(await cluster.step())) return
     } catch (error) {
-      // Thrown by a front end, a client or the world itself; members tell of their own end.
+      // Thrown by a front end, a client or the simulator. Members report their own failures.
       const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
       return cluster.checkers.fail(`the world ended: ${text}`)
     }
   }
 }
 
-/** Everything is well again: all clients must be answered, all members must come to hold the same. */
+/**
+ * Heals the cluster, and checks that all clients get responses and all members converge. Returns the
+ * simulated time that this took.
+ */
 export const heal = async (cluster: Cluster): Promise<number> => {
   const { clock, checkers, clients } = cluster
   cluster.heal()
   const from = clock.now()
   const before = clients.map((c) => c.answered)
   const clearMs = Math.max(from, cluster.connections.network.arrivedMs)
-  const late = (): boolean => clock.next() > clearMs + PROGRESS_MS
-  await until(cluster, () => late() || clients.every((c, i) => c.answered > before[i]!))
+  const timedOut = (): boolean => clock.next() > clearMs + PROGRESS_MS
+  await until(cluster, () => timedOut() || clients.every((c, i) => c.answered > before[i]!))
   clients.forEach((c, i) => {
     if (c.answered === before[i]! && checkers.violation === null)
       checkers.fail(`no progress: client ${c.number} got no answer within ${PROGRESS_MS} ms after healing`)
   })
   for (const client of clients) client.rest()
-  // Changes of members are entries, too, and the table forgets who was removed: all must have applied the
-  // same of them.
-  const level = (): boolean =>
+  // Compare applied indexes too, because membership changes are not in the history but do affect the table.
+  const converged = (): boolean =>
     cluster.leader() !== 0 &&
     cluster.members().every((n) => checkers.appliedBy(n) === checkers.length) &&
     new Set(cluster.members().map((n) => cluster.seat(n).member?.applied)).size === 1 &&
     clients.every((c) => !c.busy)
-  // Once, and again after a while: what was on its way meanwhile has arrived.
+  // Check twice, with a pause in between for messages in flight.
   for (let round = 0; round < 2; round++) {
     const pause = clock.now() + round * QUIET_MS
     await until(cluster, () => clock.next() > pause)
-    await until(cluster, () => late() || level())
-    if (level() || checkers.violation !== null) continue
+    await until(cluster, () => timedOut() || converged())
+    if (converged() || checkers.violation !== null) continue
     const applied = cluster.members().map((n) => `m${n} ${checkers.appliedBy(n)}`)
     checkers.fail(
       `no progress: of ${checkers.length} entries ${applied.join(', ')} applied ${PROGRESS_MS} ms after healing`,

@@ -1,5 +1,4 @@
-// What a simulated cluster is made from, and a place in it: disk, clock, and the process that lives there
-// now.
+// Options of a simulated cluster, and the state of one of its nodes: disk, clock and current process.
 
 import type { Core } from '@skep/raft'
 import type { MemberClock } from '@skep/testing/clock.ts'
@@ -13,44 +12,44 @@ export type ClusterOptions = {
   readonly clients: number
   readonly swarms: number
   readonly pauseMs: number
-  /** Silent peers expire within the run. */
+  /** If true, silent peers expire during the run. */
   readonly expires: boolean
   readonly snapshotLogBytes: number
   readonly preferHighest: boolean
   readonly maxVoters: number
-  /** It is formed by an older version, and upgraded on the way. */
+  /** If true, the cluster bootstraps on an older version and is upgraded during the run. */
   readonly upgrades: boolean
   readonly pace: DiskPace
-  /** Clocks run up to this much fast or slow, a share. */
+  /** Maximum clock drift, as a fraction. */
   readonly drift: number
   readonly canary: Canary | null
-  /** From which on front ends hold those who ask for most to a share; 0: never. */
+  /** Rate of changes at which front ends start rate limiting. 0 disables it. */
   readonly changesPerSecond: number
   readonly start: StartMember
   readonly core: Core
   readonly print: ((line: string) => void) | null
 }
 
-export type Seat = {
+export type SimulatedNode = {
   readonly number: number
   readonly name: string
-  /** Asks to be let in; does not form the cluster. */
+  /** True if it joins a running cluster instead of bootstrapping one. */
   readonly joins: boolean
   clock: MemberClock
   disk: VirtualDisk
-  /** From then on it runs a version that supports the newest level. */
+  /** Time from which it runs a program that supports the newest cluster version. */
   readonly upgradedMs: number
   member: Member | null
   frontEnd: FrontEnd | null
   life: number
-  /** Its disk is gone, so it never comes back under this ID. */
+  /** True if it is permanently gone and never returns under this ID. */
   lost: boolean
-  /** It was told to stop, and has not yet. */
+  /** True while a graceful stop is in progress. */
   ending: boolean
-  /** Its disk is a copy: of an older self, or of another seat's. It must be turned away. */
+  /** True if its disk is an older copy of its own or a copy of another node's. The cluster must reject it. */
   copied: boolean
-  /** Whose copy was started here, beside the original; 0: nobody's. */
+  /** The node whose copy runs here alongside the original, or 0 for none. */
   copyOf: number
-  /** Arrived while the process stood still. */
+  /** Callbacks that arrived while the process was paused. */
   waiting: (() => void)[]
 }

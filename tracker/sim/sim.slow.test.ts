@@ -1,5 +1,5 @@
-// The seeds behind those of sim.test.ts, and those that have found something.
-// `npm run sim -- --seeds 2000` runs more of them; what fails here prints the command that shows it again.
+// Runs more seeds than sim.test.ts, and the seeds that once found bugs. Use `npm run sim -- --seeds 2000` for
+// more. A failure prints its replay command.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -18,12 +18,11 @@ const runs = async (first: number, last: number, members: number, ticks: number)
   for (let seed = first; seed <= last; seed++) await run(seed, members, ticks, null)
 }
 
-test('three members keep their word whatever goes wrong, and serve again when it is over', () =>
-  runs(25, 60, 3, 30))
+test('three members keep all invariants under faults and recover afterwards', () => runs(25, 60, 3, 30))
 
-test('five members do so, too', () => runs(7, 16, 5, 25))
+test('five members keep all invariants under faults and recover afterwards', () => runs(7, 16, 5, 25))
 
-test('what was found once is not found again', async () => {
+test('the regression seeds in testdata/seeds.txt pass', async () => {
   const lines = readFileSync(new URL('testdata/seeds.txt', import.meta.url), 'utf8').split('\n')
   for (const line of lines.map((l) => l.trim()).filter((l) => l !== '' && !l.startsWith('#'))) {
     const [seed, members, ticks, faults] = line.split(/\s+/)

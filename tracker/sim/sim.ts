@@ -1,53 +1,52 @@
-// The simulator's command: runs seeds, says how many passed, and of the first failures what happened and how
-// to see it again. Refuses: to guess a seed that was not asked for twice: they start at 1, with --hours at
-// the time.
+// The simulator's entry point. Runs seeds and prints the totals, with details and replay commands for
+// failures. Seeds start at 1, or with `--hours` at a number derived from the current time.
 
 import { runJobs } from './jobs.ts'
-import { describeFailure, readOptions, runOf, type SimOptions, Sums, USAGE } from './options.ts'
+import { describeFailure, RunTotals, readOptions, runOf, type SimOptions, USAGE } from './options.ts'
 
-/** Failures shown whole; of more only the seed and the sentence. */
+/** Number of failures shown in full. Later ones show only the seed and the violation. */
 const SHOWN = 3
-/** Between two words on how it goes, milliseconds: on a terminal in one line, else in a line each. */
+/** Interval between progress reports. On a terminal, each overwrites the previous one. */
 const PROGRESS_MS = process.stdout.isTTY ? 500 : 30_000
 
-const say = (text: string): void => void process.stdout.write(`${text}\n`)
+const print = (text: string): void => void process.stdout.write(`${text}\n`)
 
 const simulate = async (o: SimOptions): Promise<number> => {
-  const sums = new Sums()
+  const totals = new RunTotals()
   const began = performance.now()
   const seconds = (): number => (performance.now() - began) / 1000
-  const line = (): string => `${sums.progress(seconds())}${o.hours > 0 ? '' : ` of ${o.seeds}`}`
-  let given = 0
+  const line = (): string => `${totals.progress(seconds())}${o.hours > 0 ? '' : ` of ${o.seeds}`}`
+  let started = 0
   let stopped = false
-  let toldMs = began
+  let lastProgressMs = began
   process.once('SIGINT', () => {
     stopped = true
   })
   const clear = (): void => void (process.stdout.isTTY && process.stdout.write('\r\x1b[K'))
   const progress = (): void => {
-    if (performance.now() < toldMs + PROGRESS_MS) return
-    toldMs = performance.now()
+    if (performance.now() < lastProgressMs + PROGRESS_MS) return
+    lastProgressMs = performance.now()
     if (process.stdout.isTTY) process.stdout.write(`\r\x1b[K${line()}`)
-    else say(line())
+    else print(line())
   }
   await runJobs(o.jobs, {
     next: () => {
-      const more = o.hours > 0 ? seconds() < o.hours * 3600 : given < o.seeds
+      const more = o.hours > 0 ? seconds() < o.hours * 3600 : started < o.seeds
       if (stopped || !more) return null
-      return { ...runOf(o, o.from + given++), print: o.trace ? say : null }
+      return { ...runOf(o, o.from + started++), print: o.trace ? print : null }
     },
     done: (run, outcome) => {
-      sums.add(run, outcome)
+      totals.add(run, outcome)
       progress()
       if (outcome.violation === null) return
       clear()
-      if (sums.failed.length <= SHOWN) say(describeFailure(run, outcome))
-      else say(`FAILED  seed ${run.seed}: ${outcome.violation.split('\n')[0]}`)
+      if (totals.failed.length <= SHOWN) print(describeFailure(run, outcome))
+      else print(`FAILED  seed ${run.seed}: ${outcome.violation.split('\n')[0]}`)
     },
   })
   clear()
-  for (const text of sums.lines(o, seconds())) say(text)
-  return sums.failed.length === 0 ? 0 : 1
+  for (const text of totals.lines(o, seconds())) print(text)
+  return totals.failed.length === 0 ? 0 : 1
 }
 
 const main = async (): Promise<number> => {

@@ -1,6 +1,5 @@
-// Snapshots between simulated members: production's two ends of a stream, over messages that arrive in order
-// or break with their connection; what comes while a chunk is being worked off waits, as it would in a
-// socket. Refuses: to look into what it carries.
+// Snapshot streams between simulated members, using the production stream code over ordered connections that
+// can break. Frames that arrive while a chunk is being processed are queued, as in a socket.
 
 import {
   type Frame,
@@ -10,13 +9,13 @@ import {
   STREAM_CHUNK,
   STREAM_END,
 } from '../replica/transport/frame.ts'
-import type { Refusal } from '../replica/transport/frame-body.ts'
+import type { Rejection } from '../replica/transport/frame-body.ts'
 import { FrameDecoder } from '../replica/transport/frame-decoder.ts'
-import type { Pen } from '../replica/transport/pen.ts'
+import type { FrameWriter } from '../replica/transport/pen.ts'
 import { IncomingStreams, OutgoingStreams, type StreamWire } from '../replica/transport/stream.ts'
 import type { StreamBegin, StreamOut, StreamSink } from '../replica/transport/transport.ts'
 
-/** What comes in from one member over one connection. */
+/** The incoming streams from one member over one connection. */
 type Incoming = {
   readonly streams: IncomingStreams
   readonly decoder: FrameDecoder
@@ -25,19 +24,19 @@ type Incoming = {
 }
 
 export type StreamsOptions = {
-  readonly pen: Pen
-  /** The bulk connection to a member, by its ID; null: there is none. */
+  readonly pen: FrameWriter
+  /** Returns the bulk connection to a member ID, or null if there is none. */
   readonly wire: (to: number) => StreamWire | null
-  /** What a member sent over bulk cannot be answered. */
+  /** Called when an acknowledgement cannot be sent to a member. */
   readonly unanswered: (member: number) => void
-  /** Somebody sends: where it goes, or why it is not wanted. */
-  readonly begun: (begin: StreamBegin) => StreamSink | Refusal
+  /** Called for an incoming stream. Returns its sink or a rejection. */
+  readonly begun: (begin: StreamBegin) => StreamSink | Rejection
 }
 
 export const isStream = (kind: number): boolean =>
   kind === STREAM_BEGIN || kind === STREAM_CHUNK || kind === STREAM_END || kind === STREAM_ACK
 
-/** By member, told by its ID. */
+/** Incoming and outgoing streams by member ID. */
 export class Streams {
   private readonly o: StreamsOptions
   private readonly outgoing = new Map<number, OutgoingStreams>()
@@ -56,18 +55,18 @@ export class Streams {
     return streams.open(group, head, totalBytes)
   }
 
-  /** A frame of a stream, or the answer to one; `bytes`: all of it. */
+  /** Handles a stream frame or acknowledgement. `bytes` is the whole encoded frame. */
   receive(frame: Frame, bytes: Uint8Array): void {
     if (frame.kind === STREAM_ACK) this.outgoing.get(frame.from)?.answered(frame)
-    else this.later(this.from(frame.from), bytes)
+    else this.enqueue(this.from(frame.from), bytes)
   }
 
   private from(member: number): Incoming {
     const { pen, wire, begun, unanswered } = this.o
     let incoming = this.incoming.get(member)
     if (incoming === undefined) {
-      // They go back on the connection that brought the stream: where they cannot, it has broken.
-      const answers = (): StreamWire => ({
+      // Acknowledgements use the stream's own connection, so a failure to send one means that it has broken.
+      const ackSink = (): StreamWire => ({
         push: (...frame) => {
           const sent = wire(member)?.push(...frame) ?? false
           if (!sent) unanswered(member)
@@ -77,7 +76,7 @@ export class Streams {
         below: () => Promise.resolve(),
       })
       incoming = {
-        streams: new IncomingStreams(pen, answers, member, begun),
+        streams: new IncomingStreams(pen, ackSink, member, begun),
         decoder: new FrameDecoder(MAX_FRAME_BYTES),
         tail: Promise.resolve(),
         over: false,
@@ -87,8 +86,8 @@ export class Streams {
     return incoming
   }
 
-  /** After what came before. */
-  private later(incoming: Incoming, bytes: Uint8Array): void {
+  /** Queues a frame behind the earlier ones. */
+  private enqueue(incoming: Incoming, bytes: Uint8Array): void {
     incoming.tail = incoming.tail.then(() => {
       if (incoming.over) return
       incoming.decoder.push(bytes)
@@ -98,13 +97,13 @@ export class Streams {
     })
   }
 
-  /** A member does not let this one in. Where it was sending, it notices the end, as at a real connection. */
+  /** Called when a member rejects this one. If it was sending a stream, it sees the connection break. */
   refused(member: number): void {
     if (this.incoming.has(member)) this.o.unanswered(member)
     this.broken(member)
   }
 
-  /** The connection with a member broke, in either direction. */
+  /** Called when the connection with a member breaks, in either direction. */
   broken(member: number): void {
     this.outgoing.get(member)?.broken('the connection broke')
     const incoming = this.incoming.get(member)

@@ -1,10 +1,11 @@
-// What happened in a simulated world: every event folded into one hash, the last ones of each member kept as
-// numbers and turned into sentences only when somebody reads them. Refuses: to influence anything: the same
-// seed gives the same trace, whether it is printed or not.
+// The simulator's event trace. All events are folded into one hash. Each member's latest events are stored as
+// numbers and formatted only on demand. Printing does not affect a run.
 
 import { MESSAGE_TYPES } from '@skep/raft/message.ts'
 
-/** Numbers of an event as a sentence. A message's are: the other side, type, term, index, entries. */
+/**
+ * Formatters by event kind. A message event's numbers are the other node, type, term, index and entry count.
+ */
 const EVENTS = {
   start: (life: number) => `starts, life ${life}`,
   restored: (index: number, inc: number) => `log open, table as of ${index}, incarnation ${inc}`,
@@ -66,7 +67,7 @@ export const ROLES = ['follower', 'candidate', 'leader', 'pre-candidate'] as con
 export const DISK_FAULTS = ['none', 'full', 'fails', 'fails-but-lands'] as const
 const CHANGES = ['add', 'promote', 'demote', 'remove', 'transfer leadership among'] as const
 const ACTIONS = ['connect', 'announce', 'scrape', 'error'] as const
-/** Messages that are not Raft's have types from here on. */
+/** First type number of non-Raft messages. */
 export const OWN_TYPES = 100
 const OWN_NAMES = [
   'Batch',
@@ -79,7 +80,7 @@ const OWN_NAMES = [
   'StreamAck',
   'Ping',
 ] as const
-/** Events kept for each member. */
+/** Number of events kept per member. */
 const KEPT = 60
 const NUMBERS_KEPT = 6
 
@@ -93,7 +94,7 @@ const message = (type: number, [term, index, entries]: number[]): string => {
 type Note = readonly [time: number, member: number, kind: EventKind, numbers: readonly number[]]
 
 export class Trace {
-  /** Of all events so far. */
+  /** Hash of all events so far. */
   hash = 0x811c9dc5 | 0
   events = 0
   readonly counts = new Map<EventKind, number>()
@@ -106,7 +107,7 @@ export class Trace {
     this.print = print
   }
 
-  /** `member` 0: the world itself. */
+  /** Records an event. Member 0 is the simulator itself. */
   note(member: number, kind: EventKind, ...numbers: number[]): void {
     const time = this.now()
     let h = this.hash
@@ -123,7 +124,7 @@ export class Trace {
     this.print?.(line(note))
   }
 
-  /** The last events of each member and of the world, in the order of their times. */
+  /** Returns the latest events of all members and the simulator, in time order. */
   last(): string[] {
     const notes = this.kept.flatMap((of) => of.slice(-KEPT))
     return notes.sort((a, b) => a[0] - b[0]).map(line)
@@ -131,6 +132,6 @@ export class Trace {
 }
 
 const line = ([time, member, kind, numbers]: Note): string => {
-  const say = EVENTS[kind] as (...n: readonly number[]) => string
-  return `${(time / 1000).toFixed(6).padStart(12)} s  ${member === 0 ? '--' : who(member)}  ${say(...numbers)}`
+  const format = EVENTS[kind] as (...n: readonly number[]) => string
+  return `${(time / 1000).toFixed(6).padStart(12)} s  ${member === 0 ? '--' : who(member)}  ${format(...numbers)}`
 }

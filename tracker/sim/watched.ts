@@ -1,21 +1,20 @@
-// A simulated member's machine, with a known bug if one is asked for, and with ears at it: checkers hear of
-// each entry as it is applied and of each state that is restored. Refuses: to change what it passes on, but
-// for the bug.
+// Wraps a simulated member's state machine to report each applied entry and restored snapshot to the
+// checkers, and to inject the selected canary.
 
 import type { Machine } from '../replica/machine.ts'
 import type { Replica } from '../replica/replica.ts'
 import { canaryMachine, canaryOrder } from './canaries.ts'
-import type { Place } from './place.ts'
+import type { NodeEnvironment } from './place.ts'
 
-/** `member`: null until it stands; what is restored before that is its own. */
-export const watched = (
-  place: Place,
+/** `member` returns null during startup, when a restore is of the member's own snapshot. */
+export const observedMachine = (
+  environment: NodeEnvironment,
   swarm: Machine,
   member: () => { readonly replica: Replica } | null,
 ): Machine => {
-  const { witness } = place
-  const machine = canaryMachine(place.canary, place.store, swarm)
-  return canaryOrder(place.canary, {
+  const { witness } = environment
+  const machine = canaryMachine(environment.canary, environment.store, swarm)
+  return canaryOrder(environment.canary, {
     apply: (index, term, data) => {
       machine.apply(index, term, data)
       witness.applied(index, term, data)
@@ -25,14 +24,14 @@ export const watched = (
       return machine.keeps ?? Number.POSITIVE_INFINITY
     },
     snapshot: () => {
-      place.note('snapshot', member()?.replica.applied ?? 0)
+      environment.note('snapshot', member()?.replica.applied ?? 0)
       return machine.snapshot()
     },
     restore: async (chunks) => {
       await machine.restore(chunks)
       const installing = member()?.replica.installing ?? null
       if (installing === null) return
-      place.note('installed', installing.index)
+      environment.note('installed', installing.index)
       witness.restored(installing.index)
     },
   })

@@ -1,7 +1,7 @@
-// Seeded BitTorrent clients of a simulated cluster, one request at a time each: they connect, join, refresh,
-// complete, move, leave and scrape over BEP 15, send again when nothing comes, and ask another member when
-// that does not help. Some hop: as soon as one member has answered they say the next thing to another one.
-// Refuses: to know what the right answer is; checkers.ts does.
+// Seeded BitTorrent clients for the simulator, each with one request in flight. They connect, join, refresh,
+// complete, change port, leave and scrape over UDP (BEP 15). They retry on timeout and fail over to another
+// member. Some "hop": they send their next announce to another member immediately after a response.
+// checkers.ts verifies the responses.
 
 import type { Timer, VirtualClock } from '@skep/testing/clock.ts'
 import { Random } from '@skep/testing/random.ts'
@@ -17,12 +17,12 @@ import {
 import type { Checkers, Operation } from './checkers.ts'
 import type { Endpoint } from './front-end.ts'
 import { peerName } from './history.ts'
-import { Purse, type Tickets } from './tickets.ts'
+import { type SimulatedPasskey, TransferCounter } from './tickets.ts'
 
 export type WorkloadOptions = {
   readonly clients: number
   readonly infoHashes: readonly Uint8Array[]
-  /** Between an answer and the next request, on average, milliseconds. */
+  /** Mean pause between a response and the next request. */
   readonly pauseMs: number
 }
 
@@ -30,50 +30,45 @@ export type WorkloadWorld = {
   readonly clock: VirtualClock
   readonly random: Random
   readonly checkers: Checkers
-  readonly tickets: Tickets
-  /** Numbers of the members that there are now. */
+  readonly tickets: SimulatedPasskey
+  /** Returns the node numbers of the current members. */
   members(): readonly number[]
-  /** From a client (1 to N) to a member. */
+  /** Sends a datagram from a client, numbered from 1, to a member. */
   send(client: number, member: number, from: Endpoint, bytes: Uint8Array): void
 }
 
-/** Whoever asks something in a simulated world. */
-export interface Speaker {
-  /** Bytes from a member. */
+/** A simulated client of any kind. */
+export interface SimulatedClient {
+  /** Handles a datagram from a member. */
   receive(member: number, to: Endpoint, bytes: Uint8Array): void
 }
 
-/** Transactions of speaker n are n * 2^20 and a count. */
+/** Client n's transaction IDs are n * 2^20 plus a counter. */
 const COUNT_BITS = 20
 export const transactionOf = (speaker: number, count: number): number => speaker * 2 ** COUNT_BITS + count
-export const speakerOf = (transaction: number): number => transaction >>> COUNT_BITS
+export const clientOfTransaction = (transaction: number): number => transaction >>> COUNT_BITS
 
 type State = 'absent' | 'leecher' | 'seeder' | 'unknown'
-/** What an answer to the current request makes of the client's state. */
-type Wish = { readonly to: State; readonly event: number; readonly left: bigint }
+/** A planned announce. `to` is the client's state once it is acknowledged. */
+type PlannedAnnounce = { readonly to: State; readonly event: number; readonly left: bigint }
 
-/**
- * A connection ID is renewed after this; it is good for two minutes of cluster time at least, milliseconds.
- */
+/** Age at which a connection ID is renewed. IDs are valid for at least two minutes of cluster time. */
 const ID_MS = 60_000
-/**
- * Waits for an answer at least this long, at most twice as long, milliseconds: sooner than real clients, for
- * more cases.
- */
+/** Minimum retry delay; the maximum is twice this. It is shorter than real clients' to cover more cases. */
 const RETRY_MS = 1000
-/** Then it wants something else. */
+/** Number of attempts after which a request is abandoned. */
 const TRIES = 8
-/** So many clients hop, and after so many of their answers. */
+/** Fraction of clients that hop, and the probability that one hops after a response. */
 const HOPPERS = 0.3
 const HOPS = 0.6
 
-export class Client implements Speaker {
+export class Client implements SimulatedClient {
   readonly number: number
   private readonly world: WorkloadWorld
   private readonly o: WorkloadOptions
   private readonly random: Random
   private readonly infoHash: Uint8Array
-  private readonly purse: Purse
+  private readonly transfer: TransferCounter
   private readonly key: number
   private readonly hops: boolean
   private endpoint: Endpoint
@@ -83,12 +78,12 @@ export class Client implements Speaker {
   private idMs = Number.NEGATIVE_INFINITY
   private operation: Operation | null = null
   private request: Request | null = null
-  private wish: Wish | null = null
+  private planned: PlannedAnnounce | null = null
   private tries = 0
   private timer: Timer | null = null
-  private resting = false
-  private asked = 0
-  /** Requests of this client that were answered. */
+  private stopping = false
+  private requestCount = 0
+  /** Number of successful responses. */
   answered = 0
 
   constructor(world: WorkloadWorld, options: WorkloadOptions, number: number) {
@@ -98,24 +93,24 @@ export class Client implements Speaker {
     this.random = world.random.fork()
     const { random } = this
     this.infoHash = random.pick(options.infoHashes)
-    this.purse = new Purse(world.tickets, new Random(number), random.bytes(20))
+    this.transfer = new TransferCounter(world.tickets, new Random(number), random.bytes(20))
     this.key = random.chance(0.3) ? 0 : random.word() | 1
     const v6 = random.chance(0.25)
-    // 30.0.0.0/8 and 2a00::/16, raw as they lie in memory: public addresses that nobody answers from here.
+    // Public addresses in 30.0.0.0/8 and 2a00::/16, as raw words in memory order.
     const address = v6 ? [0x0000002a, 0, 0, number << 24] : [0x1e | (number << 24)]
     this.endpoint = { family: v6 ? 6 : 4, address, port: 1000 + random.below(50_000) }
     this.member = random.pick(world.members())
     this.hops = random.chance(HOPPERS)
   }
 
-  /** Begins to live: first request after a while. */
+  /** Starts the client. Its first request follows after a pause. */
   begin(): void {
     this.next()
   }
 
-  /** No new requests; the current one goes on. */
+  /** Stops starting new requests. The current one continues. */
   rest(): void {
-    this.resting = true
+    this.stopping = true
   }
 
   get busy(): boolean {
@@ -123,43 +118,47 @@ export class Client implements Speaker {
   }
 
   private next(): void {
-    if (this.resting) return
+    if (this.stopping) return
     const ms = this.random.exponential(this.o.pauseMs)
     this.world.clock.after(ms, () => {
-      if (!this.resting) this.start()
+      if (!this.stopping) this.start()
     })
   }
 
   private start(): void {
     const { random } = this
     this.tries = 0
-    if (random.chance(0.4)) this.ask('scrape', null)
-    else this.ask('announce', this.draw())
+    if (random.chance(0.4)) this.prepareRequest('scrape', null)
+    else this.prepareRequest('announce', this.draw())
     this.transmit()
   }
 
   /**
-   * At another member, at once: what it says there must count although that member may not have heard yet of
-   * what this client has just been told.
+   * Announces to another member immediately. The announce must take effect even if that member has not yet
+   * applied the previous one.
    */
   private hop(): void {
     const others = this.world.members().filter((number) => number !== this.member)
-    if (this.resting || others.length === 0) {
+    if (this.stopping || others.length === 0) {
       this.next()
       return
     }
     this.member = this.random.pick(others)
     this.tries = 0
-    this.ask('announce', this.draw(true))
+    this.prepareRequest('announce', this.draw(true))
     this.transmit()
   }
 
-  /** A client that does not know what became of its last wish says plainly where it is. */
-  private draw(hops = false): Wish {
+  /** Draws the next announce. After an unknown outcome, the client sends an explicit event. */
+  private draw(hops = false): PlannedAnnounce {
     const { random } = this
-    const join: Wish = { to: 'leecher', event: EVENT_STARTED, left: 1000n }
-    const seed: Wish = { to: 'seeder', event: EVENT_STARTED, left: 0n }
-    const leave: Wish = { to: 'absent', event: EVENT_STOPPED, left: this.state === 'seeder' ? 0n : 1000n }
+    const join: PlannedAnnounce = { to: 'leecher', event: EVENT_STARTED, left: 1000n }
+    const seed: PlannedAnnounce = { to: 'seeder', event: EVENT_STARTED, left: 0n }
+    const leave: PlannedAnnounce = {
+      to: 'absent',
+      event: EVENT_STOPPED,
+      left: this.state === 'seeder' ? 0n : 1000n,
+    }
     switch (this.state) {
       case 'absent':
         return random.chance(0.3) ? seed : join
@@ -173,47 +172,47 @@ export class Client implements Speaker {
     return { to: this.state, event: EVENT_NONE, left: this.state === 'seeder' ? 0n : 1000n }
   }
 
-  /** Another port, as behind a router that forgot: with a key it is the same client still. */
+  /** Changes the port, as after a NAT rebinding. With a key, the tracker still recognizes the client. */
   private move(): void {
     this.endpoint = { ...this.endpoint, port: 1000 + this.random.below(50_000) }
     this.idMs = Number.NEGATIVE_INFINITY
   }
 
-  private ask(kind: Operation['kind'], wish: Wish | null): void {
+  private prepareRequest(kind: Operation['kind'], planned: PlannedAnnounce | null): void {
     const { checkers } = this.world
     const { endpoint } = this
     const v6 = endpoint.family === 6
     const hashes =
       kind === 'scrape' ? this.random.shuffle([...this.o.infoHashes]).slice(0, 2) : [this.infoHash]
-    this.wish = wish
+    this.planned = planned
     this.operation = checkers.asks({
-      transaction: transactionOf(this.number, ++this.asked),
+      transaction: transactionOf(this.number, ++this.requestCount),
       kind,
       swarms: hashes.map(firstWord),
       peer: peerName(v6, endpoint.address, 0, endpoint.port),
       v6,
-      leave: wish?.event === EVENT_STOPPED,
-      seeder: wish?.left === 0n,
+      leave: planned?.event === EVENT_STOPPED,
+      seeder: planned?.left === 0n,
     })
     const transactionId = this.operation.transaction
     this.request =
-      wish === null
+      planned === null
         ? { kind: 'scrape', connectionId: 0n, transactionId, infoHashes: hashes }
         : {
             kind: 'announce',
             connectionId: 0n,
             transactionId,
             infoHash: this.infoHash,
-            ...this.purse.say(wish.event, this.world.clock.now()),
-            peerId: this.purse.peerId,
-            left: wish.left,
-            event: wish.event,
+            ...this.transfer.say(planned.event, this.world.clock.now()),
+            peerId: this.transfer.peerId,
+            left: planned.left,
+            event: planned.event,
             ip: 0,
             key: this.key,
             numWant: 200,
-            // As it lies in memory: the checkers read ports raw.
+            // Swap the bytes, because the checkers read ports in memory order.
             port: ((endpoint.port & 0xff) << 8) | (endpoint.port >>> 8),
-            urlData: this.purse.urlData,
+            urlData: this.transfer.urlData,
           }
   }
 
@@ -225,8 +224,8 @@ export class Client implements Speaker {
       this.giveUp()
       return
     }
-    // Twice the same member, then another: an answer lost is as likely as a member gone.
-    if (this.tries > 0 && this.tries % 2 === 0) this.another()
+    // Try each member twice, because a lost response is as likely as a dead member.
+    if (this.tries > 0 && this.tries % 2 === 0) this.nextMember()
     const known = clock.now() - this.idMs < ID_MS
     const request: Request = known
       ? ({ ...this.request!, connectionId: this.id } as Request)
@@ -238,39 +237,40 @@ export class Client implements Speaker {
   }
 
   private giveUp(): void {
-    if (this.wish !== null) this.state = 'unknown'
+    if (this.planned !== null) this.state = 'unknown'
     this.operation = null
-    this.another()
+    this.nextMember()
     this.next()
   }
 
-  private another(): void {
+  private nextMember(): void {
     const members = this.world.members()
     this.member = members[(members.indexOf(this.member) + 1) % members.length]!
   }
 
-  /** Bytes from a member. */
+  /** Handles a datagram from a member. */
   receive(member: number, to: Endpoint, bytes: Uint8Array): void {
     const { operation, world } = this
-    const answer = decodeAnswer(bytes, to.family)
-    if (operation === null || answer.kind === 'refused' || answer.transactionId !== operation.transaction)
+    const response = decodeAnswer(bytes, to.family)
+    if (operation === null || response.kind === 'refused' || response.transactionId !== operation.transaction)
       return
     if (this.timer !== null) world.clock.cancel(this.timer)
-    switch (answer.kind) {
+    switch (response.kind) {
       case 'connect':
-        this.id = answer.connectionId
+        this.id = response.connectionId
         this.idMs = world.clock.now()
         this.member = member
         this.tries = 0
         this.transmit()
         return
       case 'error':
-        // Refused, never appended; but a copy sent to another member may still take effect.
-        if (this.wish !== null) this.state = 'unknown'
+        // This request was rejected and never appended, but a copy sent to another member may still take
+        // effect.
+        if (this.planned !== null) this.state = 'unknown'
         break
       default:
-        if (this.wish !== null) this.state = this.wish.to
-        if (this.wish !== null) this.purse.heard()
+        if (this.planned !== null) this.state = this.planned.to
+        if (this.planned !== null) this.transfer.heard()
         this.member = member
         this.answered++
     }

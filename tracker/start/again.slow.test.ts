@@ -1,5 +1,5 @@
-// A real process that is stopped so that it can be started again: what still answers, what is changed
-// meanwhile, and that nothing is lost.
+// Tests standby with a real process: what stays available after `stop --stay`, reconfiguration, and restart
+// without data loss.
 
 import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
@@ -13,7 +13,7 @@ import { ctlCommand } from '../ctl.ts'
 import { controlToken } from '../keys/network-key.ts'
 import { announce, answering, folder, LOCAL, skep } from './process.case.ts'
 
-test('a replica stops but for its control API, is set up otherwise, and starts again with its swarms', async (t) => {
+test('a replica in standby can be reconfigured and restarts with its swarms', async (t) => {
   const dataDir = folder(t)
   const tracker = await answering(t, dataDir)
   assert.match((await tracker.get(announce(7001))).text, /complete/)
@@ -37,7 +37,7 @@ test('a replica stops but for its control API, is set up otherwise, and starts a
   assert.match((await tracker.get(announce(7001))).text, /tracker is stopping/)
   await assert.rejects(client.getSettings({}), /this replica is stopped/)
 
-  // As on the command line: a sentence, and nothing is changed.
+  // Invalid values are rejected as on the command line, and nothing changes.
   await assert.rejects(change('70000'), /--udp-port is "70000": it must be/)
   await assert.rejects(
     client.changeConfiguration({ changes: [{ name: 'data-dir', value: '/' }] }),

@@ -1,4 +1,4 @@
-// Secrets of agents beside replicas, made by a real control API: who starts next takes nobody's away.
+// Tests against a real control API that creating one local agent's credentials does not revoke another's.
 
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -9,7 +9,7 @@ import { world } from '../control/world.case.ts'
 import { controlToken, openNetworkKey } from '../keys/network-key.ts'
 import { agentKeyFile } from './agent-key.ts'
 
-test('agents beside two replicas of a cluster have keys of their own, and keep them', async (t) => {
+test('the agents of two replicas get distinct keys and reuse them', async (t) => {
   const { root, port, tokens } = await world(t)
   const folder = mkdtempSync(join(tmpdir(), 'skep-agent-key-'))
   t.after(() => rmSync(folder, { recursive: true }))
@@ -17,9 +17,9 @@ test('agents beside two replicas of a cluster have keys of their own, and keep t
   tokens.setRoot(['made-from-the-network-key', controlToken(keys[0]!)])
   const keyOf = async (name: string): Promise<string> => {
     const dataDir = mkdtempSync(join(folder, 'replica-'))
-    const place = { name, dataDir, control: port, networkKeyFile: path, tickets: 'required' } as const
-    const file = await agentKeyFile(place, assert.fail)
-    assert.equal(await agentKeyFile(place, assert.fail), file)
+    const options = { name, dataDir, control: port, networkKeyFile: path, tickets: 'required' } as const
+    const file = await agentKeyFile(options, assert.fail)
+    assert.equal(await agentKeyFile(options, assert.fail), file)
     return readFileSync(file!, 'utf8')
   }
   const names = ['skep-of-the-library-replicas-0', 'skep-of-the-library-replicas-1']

@@ -1,6 +1,6 @@
-// What `skep start` gives the agent in the same terminal, so that nobody has to: a client key, since the
-// tracker may ask for tickets one day, and a token by which the agent's page sees the cluster. Refuses: to
-// put a secret anywhere but into a file of this user.
+// Provisions credentials for the agent that `skep start` runs: a client key, in case the tracker requires
+// passkeys now or later, and a token with which the agent's web UI accesses the cluster. Both are written to
+// files with mode 0600.
 
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,17 +11,17 @@ import { allKeys } from '../ctl/pages.ts'
 import { controlToken, readNetworkKeys } from '../keys/network-key.ts'
 import type { Settings } from '../swarm/settings.ts'
 
-export type KeyPlace = {
-  /** Of the replica: each one of a cluster may have an agent beside it. */
+export type AgentCredentialOptions = {
+  /** Name of the replica. Each replica may have its own agent. */
   readonly name: string
   readonly tickets: Settings['tickets']
-  /** Port of the control API on this machine. */
+  /** Local port of the control API. */
   readonly control: number
   readonly dataDir: string
   readonly networkKeyFile: string
 }
 
-/** How one kind of secret is made and known. */
+/** File name and API operations for one kind of credential. */
 type Kind = {
   readonly file: string
   readonly known: (client: ClusterClient) => Promise<readonly { readonly name: string }[]>
@@ -35,7 +35,7 @@ const KEY: Kind = {
   revoke: (client, name) => client.revokeKey({ name }),
   add: (client, name) => client.addKey({ name }),
 }
-/** Who runs all of it in one terminal may do everything, and has the network key in the same folder. */
+/** An admin token is appropriate, because the user already has the network key in the same directory. */
 const TOKEN: Kind = {
   file: 'agent-cluster-token',
   known: async (client) => (await client.listTokens({})).tokens,
@@ -43,25 +43,42 @@ const TOKEN: Kind = {
   add: (client, name) => client.addToken({ name, role: TokenRole.ADMIN }),
 }
 
-/** By which `skep ctl keys` and `skep ctl token` list them. Of a long name the end tells replicas apart. */
-const nameOf = ({ name }: KeyPlace): string => `agent of ${name.slice(-20)}`
+/**
+ * Returns the credential's name. A long replica name is cut to its end, which is the part that distinguishes
+ * replicas.
+ */
+const nameOf = ({ name }: AgentCredentialOptions): string => `agent of ${name.slice(-20)}`
 
-/** The file with the key, made if need be; null: there is none, and where it is needed `say` has told why. */
-export const agentKeyFile = (place: KeyPlace, say: (text: string) => void): Promise<string | null> =>
-  fileOf(KEY, place, (why) => {
-    if (place.tickets !== 'off') say(`the agent has no client key, and this tracker asks for tickets: ${why}`)
+/**
+ * Returns the path of the client key file, creating the key if needed. Returns null on failure, which is
+ * reported only if passkeys are enabled.
+ */
+export const agentKeyFile = (
+  options: AgentCredentialOptions,
+  report: (text: string) => void,
+): Promise<string | null> =>
+  fileOf(KEY, options, (why) => {
+    if (options.tickets !== 'off')
+      report(`the agent has no client key, and this tracker asks for tickets: ${why}`)
   })
 
-/** The file with the token; null: `say` has told why there is none. */
-export const agentTokenFile = (place: KeyPlace, say: (text: string) => void): Promise<string | null> =>
-  fileOf(TOKEN, place, (why) => say(`the agent's page cannot show the cluster: ${why}`))
+/** Returns the path of the token file, creating the token if needed. Reports a failure and returns null. */
+export const agentTokenFile = (
+  options: AgentCredentialOptions,
+  report: (text: string) => void,
+): Promise<string | null> =>
+  fileOf(TOKEN, options, (why) => report(`the agent's page cannot show the cluster: ${why}`))
 
-async function fileOf(kind: Kind, place: KeyPlace, failed: (why: string) => void): Promise<string | null> {
-  const path = join(place.dataDir, kind.file)
-  const own = nameOf(place)
+async function fileOf(
+  kind: Kind,
+  options: AgentCredentialOptions,
+  failed: (why: string) => void,
+): Promise<string | null> {
+  const path = join(options.dataDir, kind.file)
+  const own = nameOf(options)
   try {
-    const tokens = (await readNetworkKeys(place.networkKeyFile)).keys.map(controlToken)
-    const client = clusterClient(`http://127.0.0.1:${place.control}`, tokens)
+    const tokens = (await readNetworkKeys(options.networkKeyFile)).keys.map(controlToken)
+    const client = clusterClient(`http://127.0.0.1:${options.control}`, tokens)
     const isKnown = (await kind.known(client)).some(({ name }) => name === own)
     if (isKnown && existsSync(path)) return path
     if (isKnown) await kind.revoke(client, own)

@@ -11,7 +11,7 @@ import { folder, get, LOCAL, skep } from './process.case.ts'
 
 test('skep start runs an agent; it reports a taken port, and restarts the agent with backoff', async (t) => {
   const dataDir = folder(t)
-  // Somebody may have it already: then it is taken as well.
+  // If another process already holds the port, that works as well.
   const taken = createServer().listen(5550, '127.0.0.1')
   await once(taken, 'listening').catch(() => {})
   t.after(() => taken.close())
@@ -49,7 +49,7 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
 })
 
 for (const late of [false, true])
-  test(`a tracker that asks for tickets${late ? ' later' : ''} lets in the agent that was started with it`, async (t) => {
+  test(`the bundled agent is accepted when passkeys are required${late ? ' later' : ''}`, async (t) => {
     const dataDir = folder(t)
     const files = join(dataDir, 'files')
     mkdirSync(files)
@@ -82,14 +82,14 @@ for (const late of [false, true])
     const http = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
     for (let peers = 0; peers === 0; ) peers = JSON.parse((await get(http, '/stats')).text).peers
     for (let top = ''; !/127\.0\.0\.1 +\d+ {2}attic/.test(top); ) {
-      const asked = skep(t, ['ctl', 'top', '--once', `--data-dir=${dataDir}`, `--control-port=${control}`])
-      assert.equal((await asked.ended).code, 0, asked.text())
-      top = asked.text()
+      const run = skep(t, ['ctl', 'top', '--once', `--data-dir=${dataDir}`, `--control-port=${control}`])
+      assert.equal((await run.ended).code, 0, run.text())
+      top = run.text()
     }
     for (let swarms = ''; !swarms.includes('a.txt'); ) {
-      const asked = skep(t, ['swarms', 'list', `--data-dir=${dataDir}`, `--http=127.0.0.1:${http}`])
-      assert.equal((await asked.ended).code, 0, asked.text())
-      swarms = asked.text()
+      const run = skep(t, ['swarms', 'list', `--data-dir=${dataDir}`, `--http=127.0.0.1:${http}`])
+      assert.equal((await run.ended).code, 0, run.text())
+      swarms = run.text()
     }
     child.kill('SIGTERM')
     assert.equal((await ended).code, 0)

@@ -14,11 +14,11 @@ import { shellWords, skepCommand } from '@skep/cli/paste.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { Configured } from '../config/table.ts'
 import type { Settings } from '../swarm/settings.ts'
-import { agentKeyFile, agentTokenFile, type KeyPlace } from './agent-key.ts'
+import { type AgentCredentialOptions, agentKeyFile, agentTokenFile } from './agent-key.ts'
 import { refusedText } from './welcome.ts'
 
 const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
-/** It tells its trackers that it goes, and has some seconds for it; then it is ended. Milliseconds. */
+/** Time that the agent gets to send its `stopped` announces before it is killed. */
 const STOP_MS = 15_000
 /** The delay before a restart doubles with each crash. An agent that ran for the max delay resets it. */
 const MIN_RESTART_MS = 1000
@@ -26,8 +26,8 @@ const MAX_RESTART_MS = 60_000
 /** Exit codes without a restart: the user stopped the agent (130: forced), or has to fix its setup. */
 const FINAL_EXIT_CODES = new Set<number | null>([OK, 130, USAGE, NO_PERMISSION])
 
-/** Flags of skep start that are handed on, and the agent's own names for them. */
-const HANDED_ON = [
+/** Flags of `skep start` that are forwarded to the agent, with the agent's names for them. */
+const FORWARDED_FLAGS = [
   ['agent-control-host', 'control-host', 'address', "Address of the agent's page; 0.0.0.0 lets phones in."],
   ['agent-control-port', 'control-port', 'port', "Port of the agent's commands, media and /metrics."],
   ['agent-listen-port', 'listen-port', 'port', "The agent's port for peers."],
@@ -43,21 +43,22 @@ export function addAgentFlags(command: Command): Command {
     '--agent <on|off>',
     'Run a BitTorrent client, too: skep agent add gives it torrents. Its other options are those of skep agent, as SKEP_AGENT_* or below "agent:" in the file. Default: on. [SKEP_AGENT]',
   )
-  for (const [i, [flag, , value, text]] of HANDED_ON.entries())
+  for (const [i, [flag, , value, text]] of FORWARDED_FLAGS.entries())
     add(`--${flag} <${value}>`, `${text} Default: ${DEFAULTS[i]}.`)
   return command
 }
 
-/** The words after `skep` that run it; null: none is wanted. Throws `UsageError`. */
+/** Returns the `skep` arguments that run the agent, or null if it is disabled. Throws `UsageError`. */
 export function agentArgs(
   command: Command,
   { config, file }: Configured,
   environment: NodeJS.ProcessEnv,
 ): readonly string[] | null {
-  const said = (command.getOptionValue('agent') as string | undefined) ?? (environment.SKEP_AGENT || 'on')
-  if (said !== 'on' && said !== 'off') throw new UsageError(`--agent is "${said}": it must be on or off`)
-  if (said === 'off') return null
-  const handedOn = HANDED_ON.flatMap(([flag, own]) => {
+  const setting = (command.getOptionValue('agent') as string | undefined) ?? (environment.SKEP_AGENT || 'on')
+  if (setting !== 'on' && setting !== 'off')
+    throw new UsageError(`--agent is "${setting}": it must be on or off`)
+  if (setting === 'off') return null
+  const forwarded = FORWARDED_FLAGS.flatMap(([flag, own]) => {
     const attribute = flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
     const value = command.getOptionValue(attribute) as string | undefined
     return value === undefined ? [] : [`--${own}=${value}`]
@@ -67,44 +68,47 @@ export function agentArgs(
     `--data-dir=${agentFolder(config.dataDir)}`,
     `--log-format=${config.logFormat === 'auto' ? 'pretty' : config.logFormat}`,
     ...(file === null ? [] : [`--config=${file}`]),
-    ...handedOn,
+    ...forwarded,
   ]
 }
 
 const agentFolder = (dataDir: string): string => join(dataDir, 'agent')
 
-/** What it says once it runs. */
-type Places = {
+/** The message that the agent sends once it is running. */
+type AgentReady = {
   readonly control: string
   readonly listenPort: number
   readonly downloadDir: string
-  /** How a browser gets to its page, with a code that is a secret for two minutes: for terminals only. */
+  /**
+   * Instructions for opening the web UI. They contain a pairing code that is valid for two minutes, so they
+   * are printed only to a terminal.
+   */
   readonly invitation: string
 }
 
-const say = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
+const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
 
 /**
- * `trackers`: announce URLs at which it finds the tracker that it runs beside; `place`: that one's;
- * `httpPorts`: of all its replicas.
+ * Starts the agent. `trackers` are the local tracker's announce URLs, the third argument describes its
+ * replica, and `httpPorts` are the HTTP ports of all replicas.
  */
 export async function startAgent(
   args: readonly string[],
   trackers: readonly string[],
-  place: KeyPlace & { readonly http: number },
-  httpPorts: readonly number[] = [place.http],
-): Promise<AgentBeside> {
-  const keyFile = await agentKeyFile(place, say)
-  const tokenFile = await agentTokenFile(place, say)
+  replica: AgentCredentialOptions & { readonly http: number },
+  httpPorts: readonly number[] = [replica.http],
+): Promise<LocalAgent> {
+  const keyFile = await agentKeyFile(replica, print)
+  const tokenFile = await agentTokenFile(replica, print)
   const variables = {
-    ...besideVariables(trackers, place, keyFile),
+    ...trackerVariables(trackers, replica, keyFile),
     SKEP_AGENT_CLUSTER: httpPorts.map((port) => `http://127.0.0.1:${port}`).join(','),
     SKEP_AGENT_CLUSTER_TOKEN_FILE: tokenFile ?? '',
   }
-  return new AgentBeside(args, variables, place.dataDir)
+  return new LocalAgent(args, variables, replica.dataDir)
 }
 
-export class AgentBeside {
+export class LocalAgent {
   private process!: ChildProcess
   private ended!: Promise<void>
   private stopping = false
@@ -117,12 +121,13 @@ export class AgentBeside {
 
   private start(args: readonly string[], variables: NodeJS.ProcessEnv, dataDir: string): void {
     const startedMs = performance.now()
-    // Its downloads are as open as the user wants new files.
+    // Spawn with the user's umask, so that downloads get the usual permissions.
     const ours = process.umask(usersUmask)
     this.process = spawn(process.execPath, [...process.execArgv, SKEP, ...args], {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
       env: { ...process.env, ...variables },
-      // Ctrl-C reaches the whole group of processes; it is told once, and before the tracker.
+      // Use a separate process group. Otherwise Ctrl-C would signal the agent directly, in addition to our
+      // own signal.
       detached: process.platform !== 'win32',
       windowsHide: true,
     })
@@ -130,7 +135,7 @@ export class AgentBeside {
     // The streams are missing if the process could not be spawned for lack of file descriptors.
     for (const stream of [this.process.stdout, this.process.stderr])
       if (stream) createInterface({ input: stream }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
-    this.process.once('message', (places) => STANDARD_OUTPUT.write(agentWelcome(places as Places, dataDir)))
+    this.process.once('message', (ready) => STANDARD_OUTPUT.write(agentWelcome(ready as AgentReady, dataDir)))
     const exit = new Promise<{ code: number | null; cause: string }>((resolve) => {
       this.process.on('error', ({ message }) => resolve({ code: null, cause: message }))
       this.process.once('close', (code, signal) =>
@@ -140,29 +145,29 @@ export class AgentBeside {
     this.ended = exit.then(({ code, cause }) => {
       if (this.stopping) return
       if (FINAL_EXIT_CODES.has(code))
-        return say(`the agent ended (${cause}), the tracker goes on; --agent off leaves it out`)
+        return print(`the agent ended (${cause}), the tracker goes on; --agent off leaves it out`)
       if (performance.now() - startedMs >= MAX_RESTART_MS) this.restartMs = MIN_RESTART_MS
-      say(`the agent crashed (${cause}); restarting it in ${this.restartMs / 1000} s`)
+      print(`the agent crashed (${cause}); restarting it in ${this.restartMs / 1000} s`)
       this.restartTimer = setTimeout(() => this.start(args, variables, dataDir), this.restartMs).unref()
       this.restartMs = Math.min(2 * this.restartMs, MAX_RESTART_MS)
     })
   }
 
-  /** Resolves once it has ended, which takes some seconds at most. */
+  /** Stops the agent. Resolves once it has exited, and kills it after a timeout. */
   async stop(): Promise<void> {
     this.stopping = true
     clearTimeout(this.restartTimer)
     this.process.kill('SIGTERM')
-    const late = setTimeout(() => this.process.kill('SIGKILL'), STOP_MS)
+    const killTimer = setTimeout(() => this.process.kill('SIGKILL'), STOP_MS)
     await this.ended
-    clearTimeout(late)
+    clearTimeout(killTimer)
   }
 }
 
-/** As the agent reads them (agent/options.ts). */
-const besideVariables = (
+/** Returns the environment variables that connect the agent to this tracker (see agent/options.ts). */
+const trackerVariables = (
   trackers: readonly string[],
-  { http, tickets }: KeyPlace & { readonly http: number },
+  { http, tickets }: AgentCredentialOptions & { readonly http: number },
   keyFile: string | null,
 ): NodeJS.ProcessEnv => ({
   SKEP_AGENT_BESIDE: trackers.join(','),
@@ -171,14 +176,14 @@ const besideVariables = (
     ? {}
     : tickets === 'off'
       ? { SKEP_AGENT_BESIDE_KEY_FILE: keyFile }
-      : // Who has given it another one knows why.
+      : // A key file that the user configured takes precedence.
         { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...ownKey(process.env) }),
 })
 
 const ownKey = ({ SKEP_AGENT_CLIENT_KEY_FILE: path }: NodeJS.ProcessEnv): NodeJS.ProcessEnv =>
   path === undefined ? {} : { SKEP_AGENT_CLIENT_KEY_FILE: path }
 
-function agentWelcome({ control, listenPort, downloadDir, invitation }: Places, dataDir: string): string {
+function agentWelcome({ control, listenPort, downloadDir, invitation }: AgentReady, dataDir: string): string {
   const where = dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', agentFolder(dataDir)]
   const words = (what: string): string => `${skepCommand()} ${shellWords(['agent', what, ...where])}`
   const page = process.stdout.isTTY ? invitation : `  The page     ${words('pair')} prints its address`
@@ -194,8 +199,8 @@ ${page}
 }
 
 /**
- * Where it finds the tracker at `host`, or at all of this machine's addresses: first by one under which
- * others see the agent, too, as a tracker tells them the address from which it was asked.
+ * Returns the announce URLs for the agent. A non-loopback address comes first if there is one, because the
+ * tracker returns the announce's source address to other peers.
  */
 export function announceUrls(
   host: string,

@@ -1,5 +1,5 @@
-// skep start --replicas n, on paper: name, folder, ports and command line of each replica.
-// Refuses: options that only make sense for one replica, and ports that two of them would need.
+// Plans `skep start --replicas n`: the name, data directory, ports and command line of each replica. Rejects
+// single-replica options and port collisions.
 
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
@@ -8,7 +8,7 @@ import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/shape.ts'
 import { type Configured, TABLE } from '../config/table.ts'
 
-/** Between the ports of one replica and the next. */
+/** Port offset between consecutive replicas. */
 const PORT_STEP = 10
 
 export type ReplicaPlan = {
@@ -16,11 +16,11 @@ export type ReplicaPlan = {
   readonly dataDir: string
   readonly replicaPort: number
   readonly proxiedUdpPort: number
-  /** After `skep`. */
+  /** Arguments for `skep`. */
   readonly args: readonly string[]
 }
 
-/** What each replica is told by the plan, whatever the command line says. */
+/** Options that the plan sets for each replica instead of passing them through. */
 const PLANNED: readonly ConfigKey[] = [
   ...(['name', 'id', 'dataDir', 'networkKeyFile', 'initialMembers', 'join', 'replicaAddress'] as const),
   ...([
@@ -37,13 +37,20 @@ const PLANNED: readonly ConfigKey[] = [
     'allowFaults',
   ] as const),
 ]
-/** What would be the same for all of them, and must not be. */
-const FOR_ONE = ['name', 'initialMembers', 'join', 'replicaAddress', 'learner', 'udpInterface'] as const
+/** Options that cannot be combined with `--replicas`, because they must differ between replicas. */
+const SINGLE_REPLICA_OPTIONS = [
+  'name',
+  'initialMembers',
+  'join',
+  'replicaAddress',
+  'learner',
+  'udpInterface',
+] as const
 
-/** Throws `UsageError`. `keyFile`: of the network key that all share. */
+/** Returns the plan for each replica. `keyFile` is the shared network key. Throws `UsageError`. */
 export function replicaPlans(configured: Configured, replicas: number, keyFile: string): ReplicaPlan[] {
   const { config, sources, file } = configured
-  for (const key of FOR_ONE)
+  for (const key of SINGLE_REPLICA_OPTIONS)
     if (sources.get(key) !== 'default')
       throw new UsageError(
         `--replicas names and connects its replicas by itself, so --${OPTIONS[key].flag} cannot go with it`,
@@ -51,11 +58,11 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
   if (config.replicaPort === 0) throw new UsageError('--replicas needs a --replica-port that is not 0')
   const host = sources.get('replicaHost') === 'default' ? '127.0.0.1' : config.replicaHost
   const numbers = Array.from({ length: replicas }, (_, i) => i)
-  portsFault(config, numbers)
+  checkPorts(config, numbers)
   const name = (i: number): string => `r${(config.id ?? 1) - 1 + i}`
-  const place = (i: number): string =>
+  const address = (i: number): string =>
     `${host.includes(':') ? `[${host}]` : host}:${config.replicaPort + PORT_STEP * i}`
-  const members = numbers.map((i) => `${name(i)}=${place(i)}`).join(',')
+  const members = numbers.map((i) => `${name(i)}=${address(i)}`).join(',')
   const given = [...sources.keys()].filter((key) => sources.get(key) === 'flag' && !PLANNED.includes(key))
   const workers =
     sources.get('udpWorkers') === 'default'
@@ -68,7 +75,7 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
       id: config.id === null ? null : config.id + i,
       dataDir,
       networkKeyFile: keyFile,
-      // With --peers-file they join the cluster of those who are there, and never form one of their own.
+      // With `--peers-file` the replicas join an existing cluster and never bootstrap one.
       initialMembers: config.peersFile === null ? members : null,
       udpPort: portOf(config.udpPort, i),
       proxiedUdpPort: portOf(config.proxiedUdpPort, i),
@@ -79,7 +86,7 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
       replicaTlsPort: config.replicaTlsCert === null ? null : portOf(config.replicaTlsPort, i),
       replicaHost: host,
       udpWorkers: workers,
-      // On this machine alone it is there to be tried out.
+      // A loopback-only cluster is for experiments, so allow fault injection by default.
       allowFaults: config.allowFaults || (sources.get('allowFaults') === 'default' && isLoopback(host)),
       logFormat: config.logFormat === 'auto' ? 'pretty' : config.logFormat,
     }
@@ -100,21 +107,21 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
 
 const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
 
-/** 0 lets the system choose, for each of them. */
+/** Returns replica `i`'s port. Port 0 stays 0, so that the system picks one for each replica. */
 const portOf = (first: number, i: number): number => (first === 0 ? 0 : first + PORT_STEP * i)
 
 const flag = (key: ConfigKey, value: unknown): string[] =>
   value === null ? [] : [`--${OPTIONS[key].flag}=${Array.isArray(value) ? value.join(',') : String(value)}`]
 
-function portsFault(config: TrackerConfig, numbers: readonly number[]): void {
-  eachAlone(config, numbers, ['httpPort', 'healthPort', 'controlPort', 'replicaPort'])
+function checkPorts(config: TrackerConfig, numbers: readonly number[]): void {
+  checkDistinct(config, numbers, ['httpPort', 'healthPort', 'controlPort', 'replicaPort'])
   if (config.replicaTlsCert !== null)
-    eachAlone(config, numbers, ['controlPort', 'replicaPort', 'replicaTlsPort'])
-  eachAlone(config, numbers, ['udpPort', 'proxiedUdpPort'])
+    checkDistinct(config, numbers, ['controlPort', 'replicaPort', 'replicaTlsPort'])
+  checkDistinct(config, numbers, ['udpPort', 'proxiedUdpPort'])
 }
 
-/** Of one protocol: the other one has ports of its own. */
-function eachAlone(
+/** Throws if any of these ports collide. All `keys` must be of the same transport protocol. */
+function checkDistinct(
   config: TrackerConfig,
   numbers: readonly number[],
   keys: readonly (

@@ -1,5 +1,5 @@
-// A whole cluster as people start it: processes of its own, UDP clients, kill -9 of whoever leads, and a
-// clean stop.
+// Tests a real multi-process cluster from `skep start --replicas`, with UDP clients, kill -9 of the leader
+// and a clean stop.
 
 import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -21,10 +21,10 @@ import { replicaPlans } from './cluster-plan.ts'
 
 const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 const HASH = Buffer.from('0123456789abcdef0123456789abcdef01234567', 'hex')
-/** A request that got no answer goes again, as BEP 15 says, but sooner. */
-const AGAIN_MS = 500
+/** Retransmission interval, shorter than in BEP 15. */
+const RETRANSMIT_MS = 500
 
-/** A port that is free, as are those 10 and 20 above it. */
+/** Returns a free port for which the ports 10 and 20 higher are also free. */
 async function freeStep(): Promise<number> {
   for (;;) {
     const port = 20_000 + Math.floor(Math.random() * 10_000)
@@ -37,7 +37,7 @@ async function freeStep(): Promise<number> {
 
 type Row = { name: string; pid: number; udp: number; http: number; control: number }
 
-/** `skep start --replicas 3` on free ports; resolves when it has said what runs where. */
+/** Runs `skep start --replicas 3` on free ports. Resolves once it has printed its banner. */
 async function cluster(t: TestContext) {
   const dataDir = mkdtempSync(join(tmpdir(), 'skep-cluster-'))
   const replicaPort = await freeStep()
@@ -54,7 +54,7 @@ async function cluster(t: TestContext) {
     `--data-dir=${dataDir}`,
     `--replica-port=${replicaPort}`,
     '--keepalive=600ms',
-    // Else leadership goes to r2 in the middle of it, ten keepalives after the birth.
+    // Otherwise leadership would move to r2 during the test, ten heartbeats after bootstrap.
     '--prefer-highest=off',
     '--allow-faults',
   ]
@@ -99,14 +99,14 @@ async function cluster(t: TestContext) {
 
 type Cluster = Awaited<ReturnType<typeof cluster>>
 
-/** Index of the replica that leads, as the first one knows it. */
+/** Returns the index of the leader according to the first replica. */
 async function leaderOf(rows: readonly Row[], ctl: Cluster['ctl']): Promise<number> {
   type Members = { leaderId: string; members: { id: string; name: string }[] }
   const { leaderId, members } = JSON.parse((await ctl(rows[0]!, 'members', '--json')).text) as Members
   return rows.findIndex(({ name }) => members.some((m) => m.id === leaderId && m.name === name))
 }
 
-/** A BEP 15 client of one replica. */
+/** A BEP 15 client for one replica. */
 class Client {
   private readonly socket: Socket
   private readonly port: number
@@ -117,30 +117,30 @@ class Client {
     this.socket = createSocket('udp4').bind(0, '127.0.0.1')
     t.after(() => this.socket.close())
   }
-  private ask<K extends Answer['kind']>(kind: K, request: Request): Promise<Extract<Answer, { kind: K }>> {
+  private call<K extends Answer['kind']>(kind: K, request: Request): Promise<Extract<Answer, { kind: K }>> {
     return new Promise((resolve, reject) => {
       const bytes = encodeRequest(request)
       const send = (): void => this.socket.send(bytes, this.port, '127.0.0.1')
-      const timer = setInterval(send, AGAIN_MS)
+      const timer = setInterval(send, RETRANSMIT_MS)
       const take = (message: Buffer): void => {
-        const answer = decodeAnswer(message, 4)
-        if (answer.kind === 'refused' || answer.transactionId !== request.transactionId) return
+        const response = decodeAnswer(message, 4)
+        if (response.kind === 'refused' || response.transactionId !== request.transactionId) return
         clearInterval(timer)
         this.socket.off('message', take)
-        if (answer.kind === kind) resolve(answer as Extract<Answer, { kind: K }>)
-        else reject(new Error(JSON.stringify(answer, (_, v) => (typeof v === 'bigint' ? String(v) : v))))
+        if (response.kind === kind) resolve(response as Extract<Answer, { kind: K }>)
+        else reject(new Error(JSON.stringify(response, (_, v) => (typeof v === 'bigint' ? String(v) : v))))
       }
       this.socket.on('message', take)
       send()
     })
   }
   async connect(): Promise<this> {
-    const { connectionId } = await this.ask('connect', { kind: 'connect', transactionId: ++this.count })
+    const { connectionId } = await this.call('connect', { kind: 'connect', transactionId: ++this.count })
     this.id = connectionId
     return this
   }
   announce(port: number, event = 2) {
-    return this.ask('announce', {
+    return this.call('announce', {
       ...{
         kind: 'announce',
         connectionId: this.id,
@@ -156,16 +156,19 @@ class Client {
   async seeders(): Promise<number> {
     const infoHashes = [HASH]
     const scrape = { kind: 'scrape', connectionId: this.id, transactionId: ++this.count, infoHashes } as const
-    return (await this.ask('scrape', scrape)).counts[0]!.seeders
+    return (await this.call('scrape', scrape)).counts[0]!.seeders
   }
-  /** Followers apply what is committed a moment after whoever answered. */
+  /**
+   * Waits for the seeder count, since followers apply a commit slightly later than the replica that
+   * responded.
+   */
   async sees(seeders: number): Promise<void> {
     while ((await this.seeders()) < seeders) await new Promise(setImmediate)
     assert.equal(await this.seeders(), seeders)
   }
 }
 
-test('three replicas: one truth, kill -9 of the leader loses nothing, the last one alone gives out connection IDs', {
+test('three replicas agree, lose nothing when the leader is killed, and issue connection IDs without a quorum', {
   timeout: 60_000,
 }, async (t) => {
   const { child, ended, dataDir, rows, said, text, ctl } = await cluster(t)
@@ -190,7 +193,7 @@ test('three replicas: one truth, kill -9 of the leader loses nothing, the last o
     /skep tracker --name r3 --join (127\.0\.0\.1:\d+,?){3} --replica-address HOST:\d+ /,
   )
   const hash = '0'.repeat(40)
-  // Whichever is asked, the leader does it, and every event log says who wanted it.
+  // Changes sent to a follower are forwarded to the leader, and audited in every replica's event log.
   for (const call of [
     ['settings', 'set', 'interval=20m'],
     ['access', 'deny', 'add', hash],
@@ -199,7 +202,7 @@ test('three replicas: one truth, kill -9 of the leader loses nothing, the last o
     const done = await ctl(follower, ...call)
     assert.equal(done.code, 0, done.text)
   }
-  // The line goes through the log by itself, after the answer.
+  // The audit record is replicated separately, after the response.
   while (!/asked \(root from 127\.0\.0\.1: AddTicket name=ada\)/.test((await ctl(follower, 'events')).text))
     await new Promise(setImmediate)
   assert.match((await ctl(rows[gone]!, 'remove', 'r9')).text, /r9/)
@@ -211,7 +214,7 @@ test('three replicas: one truth, kill -9 of the leader loses nothing, the last o
   process.kill(rows[gone]!.pid, 'SIGKILL')
   const alive = clients.filter((_, i) => i !== gone)
   for (const [i, client] of alive.entries()) {
-    // The connection ID is the cluster's: it outlives the replica that gave it.
+    // Connection IDs are cluster-wide, so they stay valid after a failover.
     const { peers, seeders } = await client.announce(8001 + i)
     assert.equal(seeders, 4 + i)
     const ports = peers.map((peer) => peer.port)
@@ -221,7 +224,7 @@ test('three replicas: one truth, kill -9 of the leader loses nothing, the last o
   await said(new RegExp(`${leader} \\(process \\d+\\) was killed \\(SIGKILL\\)`))
   assert.match(text(), new RegExp(`skep tracker .*--name=${leader} `))
 
-  // Without a majority: an ID needs none, and a lost connect costs some clients minutes.
+  // Connect must work without a quorum, because some clients wait minutes before they retry a lost one.
   const last = rows[(gone + 2) % 3]!
   process.kill(follower.pid, 'SIGKILL')
   while (!/"STATE_WAITING"/.test((await ctl(last, 'status', '--json')).text)) await new Promise(setImmediate)
@@ -234,7 +237,7 @@ test('three replicas: one truth, kill -9 of the leader loses nothing, the last o
   assert.deepEqual(readdirSync(dataDir).sort(), ['network.key', 'r0', 'r1', 'r2'])
 })
 
-test('--replicas: a command line for each, and what cannot be is refused', () => {
+test('--replicas builds a command line for each replica and rejects invalid combinations', () => {
   const plans = (...args: string[]) => {
     const command = addReplicasFlag(addConfigFlags(newCommand('skep start', '')))
     command.parse(args, { from: 'user' })
@@ -255,7 +258,7 @@ test('--replicas: a command line for each, and what cannot be is refused', () =>
     '--initial-members=r0=127.0.0.1:5560,r1=127.0.0.1:5570,r2=127.0.0.1:5580',
   ]
   for (const word of words) assert.ok(third!.args.includes(word), `${word} in ${third!.args.join(' ')}`)
-  for (const [args, sentence] of [
+  for (const [args, expected] of [
     [['--replicas', '0'], /--replicas is "0"/],
     [['--replicas', '3', '--name', 'x'], /--name cannot go with it/],
     [['--replicas', '3', '--http-port', '65530'], /would be 65540/],
@@ -270,11 +273,11 @@ test('--replicas: a command line for each, and what cannot be is refused', () =>
   ] as const)
     assert.throws(
       () => plans(...args),
-      (error) => error instanceof UsageError && sentence.test(error.message),
+      (error) => error instanceof UsageError && expected.test(error.message),
     )
 })
 
-test('a replica that still waits for the others says for whom, and stops cleanly', {
+test('a replica that waits to bootstrap names the missing members and stops cleanly', {
   timeout: 60_000,
 }, async (t) => {
   const dataDir = mkdtempSync(join(tmpdir(), 'skep-cluster-'))

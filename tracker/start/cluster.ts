@@ -1,6 +1,6 @@
-// skep start --replicas n: a whole cluster in one terminal, a process of skep tracker for each replica.
-// Refuses: starting again what has ended (somebody may have killed it to see), and leaving replicas behind:
-// they notice when this process is gone, and stop.
+// Implements `skep start --replicas n`, which runs a whole cluster in one terminal with one `skep tracker`
+// process per replica. A replica that exits is not restarted, since the user may have killed it to try a
+// failover. The replicas stop by themselves if this process dies.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -16,18 +16,18 @@ import { catchSignals, type Signals } from '@skep/cli/signals.ts'
 import type { Configured } from '../config/table.ts'
 import { FolderError, prepareFolder } from '../keys/folder.ts'
 import { NetworkKeyError, openNetworkKey } from '../keys/network-key.ts'
-import { leave } from '../opening/leave.ts'
+import { exitIfReadsHang } from '../opening/leave.ts'
 import type { Settings } from '../swarm/settings.ts'
 import { announceUrls, startAgent } from './agent.ts'
 import { type ReplicaPlan, replicaPlans } from './cluster-plan.ts'
 import { type ClusterRow, clusterWelcome } from './welcome.ts'
 
 const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
-const REPLICAS_MOST = 9
+const MAX_REPLICAS = 9
 
-/** What a replica says to the process that started it, once it answers. */
-export type Answering = {
-  /** The number by which people call it. */
+/** The IPC message that a replica sends to its parent once it is serving. */
+export type ReplicaReady = {
+  /** The replica's short ID (`--id`). */
   readonly id: number
   readonly udp: number
   readonly http: number
@@ -41,7 +41,7 @@ type Ended = { readonly code: number | null; readonly signal: NodeJS.Signals | n
 type Child = {
   readonly plan: ReplicaPlan
   readonly process: ChildProcess
-  readonly answering: Promise<Answering>
+  readonly answering: Promise<ReplicaReady>
   readonly ended: Promise<Ended>
 }
 
@@ -49,22 +49,25 @@ export const addReplicasFlag = (command: Command): Command =>
   command.addOption(
     new Flag(
       '--replicas <number>',
-      `A cluster in this terminal: so many replicas, a process each; replica i uses each port + 10 i and a folder ri in --data-dir. From 1 to ${REPLICAS_MOST}; 3 survive the loss of one, 5 of two. Default: 1.`,
+      `A cluster in this terminal: so many replicas, a process each; replica i uses each port + 10 i and a folder ri in --data-dir. From 1 to ${MAX_REPLICAS}; 3 survive the loss of one, 5 of two. Default: 1.`,
     ).helpGroup('Names and addresses:'),
   )
 
-/** Throws `UsageError`. */
+/** Returns the value of `--replicas`. Throws `UsageError`. */
 export function replicasOf(command: Command): number {
   const raw = (command.getOptionValue('replicas') as string | undefined) ?? '1'
   const replicas = /^\d$/.test(raw) ? Number(raw) : 0
-  if (replicas < 1 || replicas > REPLICAS_MOST)
-    throw new UsageError(`--replicas is "${raw}": it must be a whole number from 1 to ${REPLICAS_MOST}`)
+  if (replicas < 1 || replicas > MAX_REPLICAS)
+    throw new UsageError(`--replicas is "${raw}": it must be a whole number from 1 to ${MAX_REPLICAS}`)
   return replicas
 }
 
-const say = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
+const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
 
-/** Runs until a signal comes or all replicas have ended; returns the exit code. `agent`: null for none. */
+/**
+ * Runs the cluster until a signal arrives or all replicas have exited, and returns the exit code. `agent` is
+ * the agent's arguments, or null for no agent.
+ */
 export async function runCluster(
   configured: Configured,
   replicas: number,
@@ -78,80 +81,83 @@ export async function runCluster(
   } catch (error) {
     if (!(error instanceof FolderError || error instanceof NetworkKeyError)) throw error
     complain(error.message)
-    return await leave(error.exitCode)
+    return await exitIfReadsHang(error.exitCode)
   }
   const plans = replicaPlans(configured, replicas, keyFile)
   if (existsSync(join(config.dataDir, 'replica')))
-    say(`${config.dataDir} also holds the data of one replica that ran alone; this cluster has its own`)
+    print(`${config.dataDir} also holds the data of one replica that ran alone; this cluster has its own`)
   process.title = 'skep start'
-  STANDARD_OUTPUT.again = (lines, why) => say(`lines of this output were lost: ${lines}, ${why}`)
+  STANDARD_OUTPUT.again = (lines, why) => print(`lines of this output were lost: ${lines}, ${why}`)
   const signals = catchSignals()
   if (signals.opening.aborted) return stoppedEarly()
-  say(`starting ${replicas} replicas; they answer once a majority of them has elected a leader`)
-  const children = plans.map(begin)
-  const failed = await untilAnswering(children, signals)
+  print(`starting ${replicas} replicas; they answer once a majority of them has elected a leader`)
+  const children = plans.map(spawnReplica)
+  const failed = await untilServing(children, signals)
   if (signals.opening.aborted) {
     await stopAll(children, signals, false)
     return stoppedEarly()
   }
   if (failed !== null) {
     const { plan, end } = failed
-    say(`${plan.name} could not start: it ended with ${endText(end)}, see above; all stop`)
+    print(`${plan.name} could not start: it ended with ${endText(end)}, see above; all stop`)
     await stopAll(children, signals, false)
     return end.code ?? FAILURE
   }
   const rows = await Promise.all(children.map(rowOf))
   STANDARD_OUTPUT.write(clusterWelcome(rows, config, keyFile))
   const urls = rows.flatMap((row) => announceUrls(row.hosts[0]!, row.udp, row.allowPrivate))
-  const place = { ...rows[0]!, dataDir: config.dataDir, networkKeyFile: keyFile }
-  const beside =
+  const firstReplica = { ...rows[0]!, dataDir: config.dataDir, networkKeyFile: keyFile }
+  const localAgent =
     agent === null
       ? null
       : await startAgent(
           agent,
           urls,
-          place,
+          firstReplica,
           rows.map(({ http }) => http),
         )
   let stopping = false
-  for (const child of children) void child.ended.then((end) => stopping || say(lossText(child, end)))
-  const told = await Promise.race([signals.first, Promise.all(children.map((child) => child.ended))])
-  if (typeof told !== 'string') {
-    await beside?.stop()
-    say('no replica runs any more')
-    return told.find(({ code }) => code !== OK)?.code ?? (told.some(({ signal }) => signal) ? FAILURE : OK)
+  for (const child of children) void child.ended.then((end) => stopping || print(lossText(child, end)))
+  const outcome = await Promise.race([signals.first, Promise.all(children.map((child) => child.ended))])
+  if (typeof outcome !== 'string') {
+    await localAgent?.stop()
+    print('no replica runs any more')
+    return (
+      outcome.find(({ code }) => code !== OK)?.code ?? (outcome.some(({ signal }) => signal) ? FAILURE : OK)
+    )
   }
   stopping = true
-  say(`${told}: stopping all replicas`)
-  await Promise.race([beside?.stop(), signals.second.catch(() => {})])
+  print(`${outcome}: stopping all replicas`)
+  await Promise.race([localAgent?.stop(), signals.second.catch(() => {})])
   const ends = await stopAll(children, signals, config.purgeOnStop)
   const bad = children.filter((_, i) => ends[i]!.code !== OK && !lost.has(children[i]!))
-  for (const child of bad) say(`${child.plan.name} ended with ${endText(await child.ended)}`)
-  say('stopped')
+  for (const child of bad) print(`${child.plan.name} ended with ${endText(await child.ended)}`)
+  print('stopped')
   return bad.length === 0 ? OK : FAILURE
 }
 
 function stoppedEarly(): number {
-  say('stopped')
+  print('stopped')
   return OK
 }
 
-/** Replicas that ended by themselves: said when it happened. */
+/** Replicas that exited on their own and were already reported. */
 const lost = new WeakSet<Child>()
 
-function begin(plan: ReplicaPlan): Child {
+function spawnReplica(plan: ReplicaPlan): Child {
   const child = spawn(process.execPath, [...process.execArgv, SKEP, ...plan.args], {
     stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
-    // Ctrl-C reaches the whole group of processes, and a replica that hears it twice would not stop cleanly.
+    // Use a separate process group. Otherwise Ctrl-C would signal each replica twice, which forces an unclean
+    // stop.
     detached: process.platform !== 'win32',
     windowsHide: true,
   })
-  // Each line of a log names its replica.
+  // Log lines already include the replica's name.
   createInterface({ input: child.stdout! }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
   createInterface({ input: child.stderr! }).on('line', (line) =>
     process.stderr.write(`${plan.name}: ${line}\n`),
   )
-  const answering = new Promise<Answering>((resolve) => child.once('message', resolve as never))
+  const answering = new Promise<ReplicaReady>((resolve) => child.once('message', resolve as never))
   const ended = new Promise<Ended>((resolve) => {
     child.once('error', () => resolve({ code: FAILURE, signal: null }))
     child.once('close', (code, signal) => resolve({ code, signal }))
@@ -159,8 +165,11 @@ function begin(plan: ReplicaPlan): Child {
   return { plan, process: child, answering, ended }
 }
 
-/** Null: all answer, or a signal came first. Else who ended before it did. */
-const untilAnswering = (
+/**
+ * Resolves with null once all replicas are serving or a signal arrives, or with the first replica that exits
+ * before that.
+ */
+const untilServing = (
   children: readonly Child[],
   signals: Signals,
 ): Promise<{ plan: ReplicaPlan; end: Ended } | null> =>
@@ -170,7 +179,9 @@ const untilAnswering = (
     signals.first.then(() => null),
   ])
 
-/** All at once; but who deletes its data leaves the cluster before, one after the other. */
+/**
+ * Stops all replicas concurrently, or one by one if they purge their data and must leave the cluster first.
+ */
 async function stopAll(
   children: readonly Child[],
   signals: Signals,
@@ -188,7 +199,7 @@ async function stopAll(
   return await Promise.all(ends)
 }
 
-async function rowOf({ plan, process: { pid }, answering }: Child): Promise<ClusterRow & Answering> {
+async function rowOf({ plan, process: { pid }, answering }: Child): Promise<ClusterRow & ReplicaReady> {
   return { ...plan, ...(await answering), pid: pid ?? 0 }
 }
 

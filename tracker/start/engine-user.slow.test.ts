@@ -1,5 +1,5 @@
-// `--udp-engine xdp` as a container runs it: begun as root with five capabilities, on the volume of another
-// user, and with no memory that may be locked.
+// Tests `--udp-engine xdp` as it runs in a container: started as root with five capabilities, on another
+// user's volume, with RLIMIT_MEMLOCK set to 0.
 
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
@@ -7,11 +7,11 @@ import { chownSync, readdirSync, readFileSync, statSync, writeFileSync } from 'n
 import { join } from 'node:path'
 import { after, type TestContext, test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/environment.ts'
-import { CABLE, openNamespaces } from '../udp/xdp/namespaces.case.ts'
+import { openNamespaces, SERVER_INTERFACE } from '../udp/xdp/namespaces.case.ts'
 import { folder, LOCAL, SKEP, type Skep, skep } from './process.case.ts'
 
 const USER = 10001
-const RIGHTS = '-all,+net_admin,+net_raw,+bpf,+ipc_lock,+setuid'
+const CAPABILITIES = '-all,+net_admin,+net_raw,+bpf,+ipc_lock,+setuid'
 const IPC_LOCK = 1n << 14n
 
 const { reason, atServer, close } = await openNamespaces()
@@ -22,13 +22,18 @@ const mayRun = (): boolean =>
   0
 const skip = atServer === undefined ? reason : !mayRun() && 'other users may not read this folder'
 
-const contained = (t: TestContext, words: string[], rights = RIGHTS): Skep =>
+const contained = (t: TestContext, words: string[], capabilities = CAPABILITIES): Skep =>
   skep(t, words, { env: { ...bareEnvironment(), XDP_USER: String(USER) } }, (program, args, options) => {
-    const walls = [`--regid=${USER}`, '--clear-groups', '--no-new-privs', `--bounding-set=${rights}`]
-    return spawn('prlimit', ['--memlock=0', 'setpriv', ...walls, program, ...args], options)
+    const restrictions = [
+      `--regid=${USER}`,
+      '--clear-groups',
+      '--no-new-privs',
+      `--bounding-set=${capabilities}`,
+    ]
+    return spawn('prlimit', ['--memlock=0', 'setpriv', ...restrictions, program, ...args], options)
   })
 
-/** The status of each thread that is still there. */
+/** Returns the /proc status of each live thread. */
 const threadsOf = (pid: number): string[] =>
   readdirSync(`/proc/${pid}/task`).flatMap((task) => {
     try {
@@ -39,14 +44,14 @@ const threadsOf = (pid: number): string[] =>
   })
 
 for (const [what, name, warning] of [
-  ['in force', CABLE, /do not pass this machine's firewall/],
+  ['in force', SERVER_INTERFACE, /do not pass this machine's firewall/],
   ['not to be had', 'absent0', /is not in force.*there is no interface absent0/],
 ] as const)
-  test(`AF_XDP in a container, ${what}: the volume's user answers, and may only lock memory`, {
+  test(`AF_XDP in a container (${what}): the process runs as the owner of the volume and keeps only CAP_IPC_LOCK`, {
     skip,
   }, async (t) => {
     const dataDir = folder(t)
-    // This file is read with the options, before anything else.
+    // This file is read early, together with the options.
     writeFileSync(join(dataDir, 'changed.json'), '{}', { mode: 0o600 })
     for (const path of [dataDir, join(dataDir, 'changed.json')]) chownSync(path, USER, USER)
     const words = ['tracker', ...LOCAL, '--udp-port=6969', `--data-dir=${dataDir}`, '--udp-engine=xdp']
@@ -66,7 +71,7 @@ for (const [what, name, warning] of [
     await running.ended
   })
 
-test('no command goes on as root where it cannot become the user', { skip }, async (t) => {
+test('a command fails instead of running as root if it cannot switch users', { skip }, async (t) => {
   const running = contained(t, ['--version'], '-all')
   assert.notEqual((await running.ended).code, 0)
   assert.match(running.text(), /cannot become user 10001.*CAP_SETUID/)

@@ -1,5 +1,5 @@
-// `--udp-engine xdp` as a service runs it: a user who is not root, three capabilities, and none of them left
-// in any thread by the time that it answers.
+// Tests `--udp-engine xdp` as it runs under a service manager: as a non-root user with three capabilities,
+// all of which every thread has dropped before it serves.
 
 import assert from 'node:assert/strict'
 import { spawn, spawnSync } from 'node:child_process'
@@ -7,45 +7,47 @@ import { chownSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { hash20, TestClient } from '../udp/client.case.ts'
-import { CABLE, ENDS, openNamespaces } from '../udp/xdp/namespaces.case.ts'
+import { ENDS, openNamespaces, SERVER_INTERFACE } from '../udp/xdp/namespaces.case.ts'
 import { folder, LOCAL, SKEP, skep } from './process.case.ts'
 
-const NOBODY = 65534
+const UNPRIVILEGED_UID = 65534
 const PORT = 6969
-const RIGHTS = ['net_admin', 'net_raw', 'bpf']
-/** Bits of the same, and of CAP_PERFMON. */
+const CAPABILITIES = ['net_admin', 'net_raw', 'bpf']
+/** Bit mask of those capabilities and CAP_PERFMON. */
 const BITS = (1n << 12n) | (1n << 13n) | (1n << 38n) | (1n << 39n)
 
 const { reason, atServer, server, close } = await openNamespaces()
 after(() => close?.())
 
 const attached = (): boolean =>
-  spawnSync('ip', ['-n', server!, 'link', 'show', CABLE], { encoding: 'utf8' }).stdout.includes('xdp')
+  spawnSync('ip', ['-n', server!, 'link', 'show', SERVER_INTERFACE], { encoding: 'utf8' }).stdout.includes(
+    'xdp',
+  )
 
-/** UDP datagrams that the kernel has handed to sockets at the server. */
+/** Returns the number of UDP datagrams that the kernel delivered to sockets in the server's namespace. */
 const throughKernel = (): Promise<string> =>
   atServer!(async () => /^Udp: (\d+)/m.exec(readFileSync('/proc/thread-self/net/snmp', 'utf8'))![1]!)
 
-/** Others may not read this clone, where it is in somebody's home. */
+/** True if the user can run Skep. A checkout in a home directory may be unreadable for others. */
 const mayRun = (uid: number): boolean =>
   uid === 0 ||
   spawnSync('setpriv', [`--reuid=${uid}`, '--clear-groups', process.execPath, SKEP, '--version']).status === 0
 
 for (const [who, uid] of [
-  ['nobody with three capabilities', NOBODY],
+  ['nobody with three capabilities', UNPRIVILEGED_UID],
   ['root', 0],
 ] as const)
-  test(`AF_XDP for ${who}: no thread keeps a right, and kill -9 frees the interface`, {
+  test(`AF_XDP as ${who}: no thread keeps the capabilities, and kill -9 detaches the program`, {
     skip: atServer === undefined ? reason : !mayRun(uid) && 'other users may not read this folder',
   }, async (t) => {
     const dataDir = folder(t)
     chownSync(dataDir, uid, uid)
     const networks = join(dataDir, 'networks')
     writeFileSync(networks, `${ENDS.othersNetwork}\n`)
-    const caps = `-all,${RIGHTS.map((right) => `+${right}`).join()}`
+    const caps = `-all,${CAPABILITIES.map((capability) => `+${capability}`).join()}`
     const words = [
       ...['tracker', ...LOCAL.slice(1), '--host=0.0.0.0', `--udp-port=${PORT}`, '--allow-private=on'],
-      ...[`--data-dir=${join(dataDir, 'data')}`, '--udp-engine=xdp', `--udp-interface=${CABLE}`],
+      ...[`--data-dir=${join(dataDir, 'data')}`, '--udp-engine=xdp', `--udp-interface=${SERVER_INTERFACE}`],
       `--deny-networks=${networks}`,
     ]
     const running = await atServer!(async () =>
@@ -72,7 +74,7 @@ for (const [who, uid] of [
       try {
         status = readFileSync(`/proc/${pid}/task/${task}/status`, 'utf8')
       } catch {
-        continue // It has ended since.
+        continue // The thread has exited.
       }
       const sets = [...status.matchAll(/^Cap(Inh|Prm|Eff|Amb):\s*(\w+)$/gm)]
       assert.equal(sets.length, 4)
@@ -87,7 +89,8 @@ for (const [who, uid] of [
     assert.equal((await client.announce({ infoHash: hash20(1) })).kind, 'announce')
     assert.equal(Number(await throughKernel()), before + 1, 'the kernel has not seen the announce')
 
-    // The list reaches the program without any right: from then on the kernel sees one of two connects.
+    // The deny list reaches the XDP program without capabilities. Once it does, the kernel sees only one of
+    // the two datagrams.
     const denied = await TestClient.open(ENDS.server, PORT, ENDS.other)
     t.after(() => denied.close())
     for (let seen = 2; seen > 1; ) {

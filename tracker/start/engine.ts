@@ -1,24 +1,27 @@
-// `--udp-engine xdp`: the rights for it are taken before anything else is there, and given up at once
-// (udp/xdp/rights.ts). Refuses: to keep a tracker from starting: without it the ordinary sockets do.
+// Sets up `--udp-engine xdp` at the very start of the process, and then drops the capabilities that this
+// needs (udp/xdp/rights.ts). If it fails, the tracker starts with regular sockets.
 
 import { statSync } from 'node:fs'
 import { usersUmask } from '@skep/cli/guard.ts'
 import type { TrackerConfig } from '../config/shape.ts'
-import type { XdpPlace } from '../udp/xdp/attach.ts'
+import type { XdpAttachment } from '../udp/xdp/attach.ts'
 
-/** An interface that is ours until it is used up. */
+/** An attached AF_XDP interface that can be taken once. */
 export class XdpOffer {
-  /** Why there is none. */
+  /** Why AF_XDP is unavailable. */
   why: string
-  private place: XdpPlace | null
+  private place: XdpAttachment | null
 
-  constructor(place: XdpPlace | null, why: string) {
+  constructor(place: XdpAttachment | null, why: string) {
     this.place = place
     this.why = why
   }
 
-  /** Sockets end with the workers that had them, and new ones need the rights. */
-  take(): XdpPlace | null {
+  /**
+   * Returns the attachment on the first call and null afterwards. Its sockets close with the workers, and
+   * reopening them would need the dropped capabilities.
+   */
+  take(): XdpAttachment | null {
     const { place } = this
     this.place = null
     if (place !== null) this.why = 'it was stopped and started again, and only a new process gets the rights'
@@ -26,7 +29,7 @@ export class XdpOffer {
   }
 }
 
-/** Null: nobody asked for it. May end this program, and begin it anew in its place. */
+/** Returns the AF_XDP offer, or null if AF_XDP was not requested. May replace this process with exec. */
 export async function offerXdp(
   config: TrackerConfig,
   file: string | null,
@@ -39,7 +42,7 @@ export async function offerXdp(
     if (place !== null) return new XdpOffer(place, '')
     if (process.connected) throw new Error('another program has started this one, and waits for its answer')
     if (file !== null && !statSync(file).isFile()) throw new Error(`${file} can be read once only`)
-    // The next program takes the user's for its own, too, before it sets another.
+    // Restore the user's umask, which the re-executed process reads before it sets its own.
     const ours = process.umask(usersUmask)
     await becomeWithout(config.udpInterface!, config.udpPort, signal).finally(() => process.umask(ours))
     return null

@@ -1,5 +1,4 @@
-// What skep start takes beside the options of skep tracker, for completion.
-// Refuses: to read them (agent.ts, cluster.ts).
+// The flags that `skep start` has in addition to those of `skep tracker`, for shell completion.
 
 import { newCommand } from '@skep/cli/command.ts'
 import { type OwnFlag, ownFlags } from '@skep/cli/completion.ts'

@@ -1,4 +1,5 @@
-// Real processes on data folders of all sorts: open to others, full, read-only, somebody else's.
+// Tests real processes on problematic data directories: world-readable, full, read-only, or owned by another
+// user.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -20,7 +21,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { BITS_LEAST, guessBits } from '../keys/poor-keys.ts'
+import { guessBits, MIN_KEY_BITS } from '../keys/poor-keys.ts'
 import { answering, folder, LOCAL, skep } from './process.case.ts'
 
 const windows = process.platform === 'win32'
@@ -34,11 +35,11 @@ const everything = (path: string): string[] =>
     ? [path, ...readdirSync(path).flatMap((n) => everything(join(path, n)))]
     : [path]
 
-/** What others may do with anything below. */
+/** Returns the paths under `path` that are accessible to the group or others. */
 const open = (path: string): string[] => everything(path).filter((p) => (lstatSync(p).mode & 0o077) !== 0)
 
 test(
-  'no other user reads the data folder: a new one is closed, an old one is closed at start with a line',
+  'a new data directory is private, and an open one is made private at startup with a log message',
   POSIX,
   async (t) => {
     const path = join(folder(t), 'a', 'b')
@@ -60,32 +61,28 @@ test(
   },
 )
 
-test(
-  'a key that others can read, or that can be guessed, is used with a warning that says what to do',
-  POSIX,
-  async (t) => {
-    const [path, other] = [join(folder(t), 'key'), folder(t)]
-    chmodSync(other, 0o755)
-    writeFileSync(join(other, 'letter.txt'), 'mine')
-    chmodSync(join(other, 'letter.txt'), 0o644)
-    writeFileSync(path, `${'swordfish'.repeat(4)}\n`)
-    chmodSync(path, 0o644)
-    const { line } = await answering(t, other, `--network-key-file=${path}`)
-    await line(/other users may read it \(mode 644\).*chmod 600/)
-    await line(/line 1: it can be guessed.*openssl rand -hex 32/)
-    // And a folder that holds other things is left as it is, but for what is ours.
-    assert.deepEqual(open(other), [other, join(other, 'letter.txt')])
-  },
-)
+test('a world-readable or guessable key is used, with a warning that gives the fix', POSIX, async (t) => {
+  const [path, other] = [join(folder(t), 'key'), folder(t)]
+  chmodSync(other, 0o755)
+  writeFileSync(join(other, 'letter.txt'), 'mine')
+  chmodSync(join(other, 'letter.txt'), 0o644)
+  writeFileSync(path, `${'swordfish'.repeat(4)}\n`)
+  chmodSync(path, 0o644)
+  const { line } = await answering(t, other, `--network-key-file=${path}`)
+  await line(/other users may read it \(mode 644\).*chmod 600/)
+  await line(/line 1: it can be guessed.*openssl rand -hex 32/)
+  // A directory with unrelated files keeps its mode. Only Skep's own files are made private.
+  assert.deepEqual(open(other), [other, join(other, 'letter.txt')])
+})
 
-test('keys that a program makes are never called guessable, those that people make are', () => {
+test('random keys are never rated guessable, and typical hand-made keys are', () => {
   for (let i = 0; i < 500; i++) {
     const bytes = crypto.getRandomValues(new Uint8Array(32))
     for (const encoding of ['hex', 'base64', 'base64url'] as const) {
       const key = Buffer.from(bytes).toString(encoding)
-      assert.ok(guessBits(key) > BITS_LEAST, key)
+      assert.ok(guessBits(key) > MIN_KEY_BITS, key)
     }
-    assert.ok(guessBits(Buffer.from(bytes).toString('hex').slice(0, 32)) > BITS_LEAST)
+    assert.ok(guessBits(Buffer.from(bytes).toString('hex').slice(0, 32)) > MIN_KEY_BITS)
   }
   for (const key of [
     'k'.repeat(64),
@@ -96,10 +93,10 @@ test('keys that a program makes are never called guessable, those that people ma
     'password1password1password1password1',
     '12345678901234567890123456789012',
   ])
-    assert.ok(guessBits(key) < BITS_LEAST, `${key}: ${guessBits(key)}`)
+    assert.ok(guessBits(key) < MIN_KEY_BITS, `${key}: ${guessBits(key)}`)
 })
 
-/** A file system of its own, so large. */
+/** Mounts a tmpfs with the given options and returns its path. */
 function mounted(t: TestContext, options: string): string {
   const path = mkdtempSync(join(tmpdir(), 'skep-disk-'))
   execFileSync('mount', ['-t', 'tmpfs', '-o', options, 'skep-test', path])
@@ -118,7 +115,7 @@ async function refused(t: TestContext, path: string, more: Parameters<typeof ske
   return { code, msg }
 }
 
-/** Bytes until no more fit. */
+/** Writes to a file until the disk is full. */
 function fill(path: string): void {
   const file = openSync(path, 'w')
   const bytes = Buffer.alloc(4096, 1)
@@ -132,7 +129,7 @@ function fill(path: string): void {
 }
 
 test(
-  'a full disk: folder, cause, what to do, and a code with which it comes back once there is room',
+  'a full disk exits with 75 and a fix, and startup works again once space is freed',
   MOUNTS,
   async (t) => {
     const disk = mounted(t, 'size=8m')
@@ -151,30 +148,34 @@ test(
   },
 )
 
-test('a read-only file system, new or with data: not a code to start again on', MOUNTS, async (t) => {
-  const disk = mounted(t, 'size=8m')
-  const first = await answering(t, join(disk, 'data'))
-  first.child.kill('SIGTERM')
-  await first.ended
-  execFileSync('mount', ['-o', 'remount,ro', disk])
-  for (const name of ['data', 'other']) {
-    const { code, msg } = await refused(t, join(disk, name))
-    assert.equal(code, 77)
-    assert.match(
-      msg,
-      new RegExp(`data folder .*${name} lies on a read-only file system: mount it for writing`),
-    )
-  }
-})
+test(
+  'a read-only file system exits with 77 for both new and existing data directories',
+  MOUNTS,
+  async (t) => {
+    const disk = mounted(t, 'size=8m')
+    const first = await answering(t, join(disk, 'data'))
+    first.child.kill('SIGTERM')
+    await first.ended
+    execFileSync('mount', ['-o', 'remount,ro', disk])
+    for (const name of ['data', 'other']) {
+      const { code, msg } = await refused(t, join(disk, name))
+      assert.equal(code, 77)
+      assert.match(
+        msg,
+        new RegExp(`data folder .*${name} lies on a read-only file system: mount it for writing`),
+      )
+    }
+  },
+)
 
-test('a folder that is not this user’s: whose it is, and how to give it', POSIX, async (t) => {
+test('a data directory of another user exits with 77 and names the owner', POSIX, async (t) => {
   const path = folder(t)
   chmodSync(path, 0o755)
   const data = join(path, 'data')
   mkdirSync(join(data, 'replica'), { recursive: true })
   const file = join(data, 'replica', 'mark')
   writeFileSync(file, 'm')
-  // As root made it once, and a user is to go on; without root the own folder is closed to oneself.
+  // As root, simulate files that root created for another user. Otherwise, remove our own write permission.
   const other = root ? { uid: 65_534, gid: 65_534 } : {}
   if (root) chownSync(data, 65_534, 65_534)
   chmodSync(file, root ? 0o644 : 0o400)
@@ -189,7 +190,7 @@ test('a folder that is not this user’s: whose it is, and how to give it', POSI
   chmodSync(path, 0o755)
 })
 
-test('a folder that is a file', async (t) => {
+test('a data directory that is a file exits with 74', async (t) => {
   const path = join(folder(t), 'file')
   writeFileSync(path, '')
   const { code, msg } = await refused(t, path)

@@ -1,5 +1,5 @@
-// What a person sees of `skep start`: what it does before it is done, which announce URLs are of no use from
-// here, and that announces are refused.
+// Tests the output of `skep start`: the startup message, the announce URLs that are marked as unusable, and
+// the warning about rejected announces.
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ import { addConfigFlags, configOf } from '../config/table.ts'
 import { announce, folder, get, LOCAL, skep } from './process.case.ts'
 import { clusterWelcome } from './welcome.ts'
 
-test('npm start says at once what it does, marks URLs that are refused from here, and tells of refusals', async (t) => {
+test('skep start prints progress, marks URLs whose clients are rejected, and warns about rejections', async (t) => {
   const dataDir = join(folder(t), 'data')
   const args = ['start', ...LOCAL.filter((flag) => !/log-format/.test(flag)), `--data-dir=${dataDir}`]
   const { child, said, ended, text } = skep(t, [...args, '--allow-private=off'])
@@ -21,10 +21,10 @@ test('npm start says at once what it does, marks URLs that are refused from here
   )
   assert.equal(urls?.length, 2, text())
   const port = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
-  // Refused by UDP alone: the warning grows from both.
-  const asked = skep(t, ['announce', /udp:\/\/127\.0\.0\.1:\d+\/announce/.exec(text())![0]])
-  assert.equal((await asked.ended).code, 1)
-  assert.match(asked.text(), new RegExp(why))
+  // A rejection over UDP alone must trigger the warning.
+  const announced = skep(t, ['announce', /udp:\/\/127\.0\.0\.1:\d+\/announce/.exec(text())![0]])
+  assert.equal((await announced.ended).code, 1)
+  assert.match(announced.text(), new RegExp(why))
   await said(/announces are refused for the address they come from/)
   assert.match((await get(port, announce(7001))).text, new RegExp(why))
   child.kill('SIGTERM')
@@ -35,10 +35,10 @@ test('npm start says at once what it does, marks URLs that are refused from here
   assert.match(again.text(), /^skep: starting r0 with what it knew in .*data/)
 })
 
-test('a cluster marks its URLs in the same words, and leaves out other addresses that it would refuse', () => {
+test('the cluster banner marks rejected URLs and omits other addresses that would be rejected', () => {
   const command = addConfigFlags(newCommand('skep start', '')).parse([], { from: 'user' })
   const { config } = configOf(command, {})
-  const greeting = (hosts: string[], allowPrivate: 'off' | 'auto'): string => {
+  const banner = (hosts: string[], allowPrivate: 'off' | 'auto'): string => {
     const row = {
       id: 1,
       pid: 1,
@@ -55,13 +55,15 @@ test('a cluster marks its URLs in the same words, and leaves out other addresses
   const marked =
     /^ +(udp|http):.*announce +\(clients at this address are refused: 10\.0\.0\.1 is private, and private/gm
   const hosts = ['10.0.0.1', '10.0.0.2', '5.6.7.8']
-  assert.equal(greeting(hosts, 'off').match(marked)?.length, 2)
-  assert.match(greeting(hosts, 'off'), /next tier; also at 5\.6\.7\.8\./)
-  assert.doesNotMatch(greeting(hosts, 'auto'), /refused/)
-  assert.match(greeting(hosts, 'auto'), /also at 10\.0\.0\.2, 5\.6\.7\.8\./)
+  assert.equal(banner(hosts, 'off').match(marked)?.length, 2)
+  assert.match(banner(hosts, 'off'), /next tier; also at 5\.6\.7\.8\./)
+  assert.doesNotMatch(banner(hosts, 'auto'), /refused/)
+  assert.match(banner(hosts, 'auto'), /also at 10\.0\.0\.2, 5\.6\.7\.8\./)
 })
 
-test('a cluster says how each replica gets its sidecar', { skip: process.platform !== 'linux' }, () => {
+test('the cluster banner shows the sidecar command for each replica', {
+  skip: process.platform !== 'linux',
+}, () => {
   const command = addConfigFlags(newCommand('skep start', '')).parse([], { from: 'user' })
   const { config } = configOf(command, {})
   const row = (i: number, proxiedUdpPort = 5557 + 10 * i) => ({
@@ -75,8 +77,8 @@ test('a cluster says how each replica gets its sidecar', { skip: process.platfor
     },
     ...{ udp: 6969, http: 8168, control: 8169 + 10 * i, replicaPort: 5560, proxiedUdpPort },
   })
-  const greeting = clusterWelcome([row(0), row(1)], config, 'key')
-  assert.match(greeting, /sidecar:\n.* multicast\n.* multicast --replica 127\.0\.0\.1:5567\n\n/)
+  const banner = clusterWelcome([row(0), row(1)], config, 'key')
+  assert.match(banner, /sidecar:\n.* multicast\n.* multicast --replica 127\.0\.0\.1:5567\n\n/)
   assert.doesNotMatch(clusterWelcome([row(0, 0), row(1, 0)], config, 'key'), /multicast/)
 })
 

@@ -1,5 +1,4 @@
-// Real processes before, beside and after their service: waiting to be born, being drained, leaving as a file
-// and beginning anew from one.
+// Tests the lifecycle of real processes: waiting for bootstrap, draining, and backup and restore.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -42,7 +41,7 @@ async function ctlHere(...args: string[]): Promise<{ code: number; text: string 
 
 type Line = { readonly msg: string; readonly http: number; readonly control: number }
 
-/** A tracker on free ports; resolves when a line of its log begins with `until`. */
+/** Starts a tracker on free ports. Resolves when a log message starts with `until`. */
 async function tracker(t: TestContext, until: string, dataDir: string, ...more: string[]) {
   const args = [SKEP, 'tracker', ...LOCAL, `--data-dir=${dataDir}`, '--log-format=json', ...more]
   const child = spawn(process.execPath, args, { env: bareEnvironment() })
@@ -78,7 +77,7 @@ async function freePort(): Promise<number> {
   return port
 }
 
-test('before its cluster is born a replica is alive, not ready, and says for whom it waits', async (t) => {
+test('before bootstrap a replica is live but not ready, and names the members it waits for', async (t) => {
   const dir = folder(t)
   const key = join(dir, 'key')
   const [old, fresh] = ['o'.repeat(32), 'f'.repeat(32)]
@@ -100,7 +99,7 @@ test('before its cluster is born a replica is alive, not ready, and says for who
   assert.match((await ctl('members', `--network-key-file=${key}`)).text, /No member of a cluster yet: .*r1/)
   const settings = await ctl('settings', `--network-key-file=${key}`)
   assert.deepEqual([settings.code, /no answer from r1/.test(settings.text)], [75, true], settings.text)
-  // The key that is to come opens as well as the one in use.
+  // The second key in the file is accepted as well as the active one.
   const next = join(dir, 'next')
   writeFileSync(next, fresh, { mode: 0o600 })
   const { networkKeys, ready } = JSON.parse(
@@ -111,7 +110,7 @@ test('before its cluster is born a replica is alive, not ready, and says for who
   assert.equal(await code, 0)
 })
 
-test('draining: not ready, answering all the same; and back', async (t) => {
+test('a draining replica is not ready but keeps serving, and the drain can be undone', async (t) => {
   const { get, ctl, code } = await tracker(t, 'answering', folder(t))
   assert.equal((await get('/readyz')).status, 200)
   const { text } = await ctl('drain', '--for', '1ms')
@@ -126,7 +125,7 @@ test('draining: not ready, answering all the same; and back', async (t) => {
   assert.equal(await code, 0)
 })
 
-test('a table leaves as a file and begins another cluster; nothing is restored over anything', async (t) => {
+test('a backup bootstraps a new cluster, and a restore never overwrites existing data', async (t) => {
   const dir = folder(t)
   const [first, second, file] = [join(dir, 'a'), join(dir, 'b'), join(dir, 'table.skep')]
   const from = await tracker(t, 'answering', first)

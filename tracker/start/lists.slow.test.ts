@@ -1,5 +1,5 @@
-// Allow and deny lists of real processes: in force before the first answer, refused when they cannot be read,
-// and kept when their file goes bad.
+// Tests the list files of real processes. They apply before the first response, block startup if they are
+// unreadable, and stay active if the file later breaks.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -26,41 +26,45 @@ const HANGS =
     ? {}
     : { skip: 'a file system that never answers is mounted by root, with FUSE' }
 
-test('a first start with a list: what it forbids is never answered with peers, from the first moment on', async (t) => {
+test('a deny list applies from the very first response', async (t) => {
   const path = join(folder(t), 'deny.txt')
   writeFileSync(path, `${HASH}\n`)
   const [port] = (await freePorts(1)) as [number]
   const args = ['tracker', ...LOCAL, `--data-dir=${folder(t)}`, `--http-port=${port}`, `--deny-list=${path}`]
   const { line, text } = skep(t, args)
-  const answers = line(/^answering$/).then(() => true)
+  const serving = line(/^answering$/).then(() => true)
   for (let done = false; !done; ) {
-    done = await Promise.race([answers, new Promise<false>((resolve) => setImmediate(() => resolve(false)))])
-    const { text: answer } = await get(port, announce(7001)).catch(() => ({ text: '' }))
-    assert.doesNotMatch(answer, /8:complete/, text())
-    if (done) assert.match(answer, /failure reason/)
+    done = await Promise.race([serving, new Promise<false>((resolve) => setImmediate(() => resolve(false)))])
+    const { text: body } = await get(port, announce(7001)).catch(() => ({ text: '' }))
+    assert.doesNotMatch(body, /8:complete/, text())
+    if (done) assert.match(body, /failure reason/)
   }
   assert.match(text(), /--deny-list: list in force.*\n(.*\n)*.*"answering"/)
 })
 
-test('a list that cannot be read is a refusal to start, by file and line', POSIX, async (t) => {
-  const dir = folder(t)
-  const [missing, bad, pipe] = [join(dir, 'none'), join(dir, 'bad'), join(dir, 'pipe')]
-  writeFileSync(bad, `# mine\n${HASH}\n${HASH.slice(1)}\n`)
-  execFileSync('mkfifo', [pipe])
-  const start = (...more: string[]) => skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, ...more])
-  for (const [tracker, sentence] of [
-    [start(`--deny-list=${missing}`), /--deny-list .*none: the file is not there/],
-    [start(`--allow-list=${bad}`), /--allow-list .*bad, line 3: .*1234.* is not an info_hash/],
-    [start(`--deny-list=${pipe}`), /--deny-list .*pipe: it is a named pipe/],
-    [start('--deny-list=/dev/zero'), /--deny-list \/dev\/zero: it is a device/],
-  ] as const) {
-    assert.equal((await tracker.ended).code, 64, tracker.text())
-    assert.match(tracker.text(), sentence)
-  }
-})
+test(
+  'an unreadable or invalid list prevents startup, and the error names the file and line',
+  POSIX,
+  async (t) => {
+    const dir = folder(t)
+    const [missing, bad, pipe] = [join(dir, 'none'), join(dir, 'bad'), join(dir, 'pipe')]
+    writeFileSync(bad, `# mine\n${HASH}\n${HASH.slice(1)}\n`)
+    execFileSync('mkfifo', [pipe])
+    const start = (...more: string[]) => skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, ...more])
+    for (const [tracker, expected] of [
+      [start(`--deny-list=${missing}`), /--deny-list .*none: the file is not there/],
+      [start(`--allow-list=${bad}`), /--allow-list .*bad, line 3: .*1234.* is not an info_hash/],
+      [start(`--deny-list=${pipe}`), /--deny-list .*pipe: it is a named pipe/],
+      [start('--deny-list=/dev/zero'), /--deny-list \/dev\/zero: it is a device/],
+    ] as const) {
+      assert.equal((await tracker.ended).code, 64, tracker.text())
+      assert.match(tracker.text(), expected)
+    }
+  },
+)
 
 test(
-  'a file that goes bad leaves the list in force, and it is said everywhere; a stop does not wait for it',
+  'a list stays active when its file breaks, the error is reported, and shutdown does not block',
   POSIX,
   async (t) => {
     const dataDir = folder(t)
@@ -78,36 +82,32 @@ test(
     const out = (text: string): void => {
       status += text
     }
-    const asked = ['status', `--control-port=${tracker.control}`, `--data-dir=${dataDir}`]
-    await ctlCommand(asked, { environment: {}, out, err: out })
+    const statusArgs = ['status', `--control-port=${tracker.control}`, `--data-dir=${dataDir}`]
+    await ctlCommand(statusArgs, { environment: {}, out, err: out })
     assert.match(status, /deny.txt: it is a named pipe/)
     tracker.child.kill('SIGTERM')
     assert.equal((await tracker.ended).code, 0)
   },
 )
 
-test(
-  'a list on a file system that stops answering: the tracker serves on, and ends when it is told to',
-  HANGS,
-  async (t) => {
-    const dataDir = folder(t)
-    const [link, good] = [join(dataDir, 'link'), join(dataDir, 'good')]
-    writeFileSync(good, `${HASH}\n`)
-    symlinkSync(good, link)
-    const tracker = await answering(t, dataDir, `--deny-list=${link}`)
-    const mount = hanging(t)
-    rmSync(link)
-    symlinkSync(join(mount, 'list'), link)
-    await tracker.line(/link: its file system has not answered for 10 s; the list stays/)
-    assert.match((await tracker.get(announce(7001))).text, /failure reason/)
-    tracker.child.kill('SIGTERM')
-    assert.equal((await tracker.ended).code, 0)
-    assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
-  },
-)
+test('the tracker keeps serving and stops cleanly when the file system of a list hangs', HANGS, async (t) => {
+  const dataDir = folder(t)
+  const [link, good] = [join(dataDir, 'link'), join(dataDir, 'good')]
+  writeFileSync(good, `${HASH}\n`)
+  symlinkSync(good, link)
+  const tracker = await answering(t, dataDir, `--deny-list=${link}`)
+  const mount = hanging(t)
+  rmSync(link)
+  symlinkSync(join(mount, 'list'), link)
+  await tracker.line(/link: its file system has not answered for 10 s; the list stays/)
+  assert.match((await tracker.get(announce(7001))).text, /failure reason/)
+  tracker.child.kill('SIGTERM')
+  assert.equal((await tracker.ended).code, 0)
+  assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
+})
 
 test(
-  "a network key's file that is a pipe, or stops answering: what it opened stays open, and a stop does not wait",
+  'the network key stays valid and shutdown does not block when its file becomes a pipe or hangs',
   HANGS,
   async (t) => {
     const dir = folder(t)
@@ -117,15 +117,19 @@ test(
     symlinkSync(join(dir, 'good'), link)
     const tracker = await answering(t, join(dir, 'data'), `--network-key-file=${link}`)
     const status = async (): Promise<string> => {
-      let told = ''
+      let output = ''
       const out = (text: string): void => {
-        told += text
+        output += text
       }
-      const asked = ['status', `--control-port=${tracker.control}`, `--network-key-file=${join(dir, 'good')}`]
-      await ctlCommand(asked, { environment: {}, out, err: out })
-      return told
+      const statusArgs = [
+        'status',
+        `--control-port=${tracker.control}`,
+        `--network-key-file=${join(dir, 'good')}`,
+      ]
+      await ctlCommand(statusArgs, { environment: {}, out, err: out })
+      return output
     }
-    for (const [target, fault] of [
+    for (const [target, pattern] of [
       [pipe, /link: it is a named pipe.*What was read before stays in force/],
       [
         join(hanging(t), 'key'),
@@ -134,7 +138,7 @@ test(
     ] as const) {
       rmSync(link)
       symlinkSync(target, link)
-      while (!fault.test(await status())) assert.equal((await tracker.get('/livez')).status, 200)
+      while (!pattern.test(await status())) assert.equal((await tracker.get('/livez')).status, 200)
     }
     tracker.child.kill('SIGTERM')
     assert.equal((await tracker.ended).code, 0)
@@ -142,22 +146,18 @@ test(
   },
 )
 
-test(
-  'a key that never answers at the start is a refusal that may pass, and nothing hangs',
-  HANGS,
-  async (t) => {
-    const [dir, mount] = [folder(t), hanging(t)]
-    const key = `--network-key-file=${mount}/key`
-    const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, key])
-    const asking = skep(t, ['ctl', 'status', key])
-    assert.equal((await tracker.ended).code, 75, tracker.text())
-    assert.match(tracker.text(), /network key .*key: its file system has not answered for 10 s/)
-    assert.equal((await asking.ended).code, 1)
-    assert.match(asking.text(), /network key .*key: its file system has not answered for 10 s/)
-  },
-)
+test('a key file that hangs at startup causes a temporary failure instead of a hang', HANGS, async (t) => {
+  const [dir, mount] = [folder(t), hanging(t)]
+  const key = `--network-key-file=${mount}/key`
+  const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, key])
+  const ctl = skep(t, ['ctl', 'status', key])
+  assert.equal((await tracker.ended).code, 75, tracker.text())
+  assert.match(tracker.text(), /network key .*key: its file system has not answered for 10 s/)
+  assert.equal((await ctl.ended).code, 1)
+  assert.match(ctl.text(), /network key .*key: its file system has not answered for 10 s/)
+})
 
-/** A folder on a file system that answers nobody, ever. */
+/** Mounts a FUSE file system that never responds, and returns its path. */
 function hanging(t: TestContext): string {
   const mount = mkdtempSync(join(tmpdir(), 'skep-hangs-'))
   const fuse = openSync('/dev/fuse', 'r+')

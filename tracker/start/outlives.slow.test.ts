@@ -1,5 +1,5 @@
-// What must not end or open a process that serves others: a reader of its log that goes away or stands still,
-// a full disk under its log, and a signal that Node takes for the wish to debug it.
+// Tests that a server process survives losing its log reader or a full log disk, and that SIGUSR1 does not
+// open Node's debugger.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -17,7 +17,7 @@ import { answering, folder, freeStep, get, type Line, LOCAL, skep } from './proc
 const POSIX = process.platform === 'win32' ? { skip: 'Windows has neither named pipes nor SIGUSR1' } : {}
 const FULL = existsSync('/dev/full') ? {} : { skip: 'there is no /dev/full here' }
 
-/** Reads lines of a named pipe until one says so, and goes away. */
+/** Reads log lines from a named pipe until one matches, then closes the pipe. */
 async function readUntil(path: string, pattern: RegExp): Promise<Line> {
   const socket = new Socket({ fd: openSync(path, constants.O_RDONLY | constants.O_NONBLOCK) })
   try {
@@ -35,7 +35,7 @@ const lostLines = async (http: unknown): Promise<number> =>
   Number(/^skep_lost_log_lines_total (\d+)$/m.exec((await get(http, '/metrics')).text)?.[1] ?? 'NaN')
 
 test(
-  'the reader of the log goes away: the tracker serves on, counts, and says so to the next reader',
+  'when the log reader disconnects, the tracker keeps serving and reports the lost lines to the next reader',
   POSIX,
   async (t) => {
     const dataDir = folder(t)
@@ -61,7 +61,7 @@ test(
   },
 )
 
-test('the disk under the log is full: the tracker starts, serves and stops', FULL, async (t) => {
+test('the tracker starts, serves and stops while its log output is on a full disk', FULL, async (t) => {
   const full = openSync('/dev/full', 'w')
   const [port] = (await freePorts(1)) as [number]
   const args = ['tracker', ...LOCAL, `--data-dir=${folder(t)}`, `--http-port=${port}`]
@@ -73,35 +73,39 @@ test('the disk under the log is full: the tracker starts, serves and stops', FUL
   assert.equal((await ended).code, 0)
 })
 
-/** Node says so on standard error when it opens its inspector. */
+/** Node prints this to standard error when it opens its inspector. */
 const OPENED = /Debugger listening/
 
-test('SIGUSR1 opens no debugger: not in a tracker, nor in a cluster and its replicas', POSIX, async (t) => {
-  const alone = await answering(t, folder(t))
-  alone.child.kill('SIGUSR1')
-  assert.equal((await alone.get('/livez')).status, 200)
-  alone.child.kill('SIGTERM')
-  assert.equal((await alone.ended).code, 0)
-  assert.doesNotMatch(alone.text(), OPENED)
+test(
+  'SIGUSR1 does not open the debugger in a tracker, a cluster parent or its replicas',
+  POSIX,
+  async (t) => {
+    const alone = await answering(t, folder(t))
+    alone.child.kill('SIGUSR1')
+    assert.equal((await alone.get('/livez')).status, 200)
+    alone.child.kill('SIGTERM')
+    assert.equal((await alone.ended).code, 0)
+    assert.doesNotMatch(alone.text(), OPENED)
 
-  const cluster = skep(t, [
-    'start',
-    '--replicas=3',
-    ...LOCAL,
-    `--replica-port=${await freeStep()}`,
-    `--data-dir=${folder(t)}`,
-  ])
-  await cluster.said(/Ctrl-C stops all/)
-  const pids = [...cluster.text().matchAll(/^ +r\d +\d +(\d+) /gm)].map((m) => Number(m[1]))
-  assert.equal(pids.length, 3)
-  for (const pid of [cluster.child.pid!, ...pids]) process.kill(pid, 'SIGUSR1')
-  cluster.child.kill('SIGTERM')
-  assert.equal((await cluster.ended).code, 0)
-  assert.doesNotMatch(cluster.text(), OPENED)
-})
+    const cluster = skep(t, [
+      'start',
+      '--replicas=3',
+      ...LOCAL,
+      `--replica-port=${await freeStep()}`,
+      `--data-dir=${folder(t)}`,
+    ])
+    await cluster.said(/Ctrl-C stops all/)
+    const pids = [...cluster.text().matchAll(/^ +r\d +\d +(\d+) /gm)].map((m) => Number(m[1]))
+    assert.equal(pids.length, 3)
+    for (const pid of [cluster.child.pid!, ...pids]) process.kill(pid, 'SIGUSR1')
+    cluster.child.kill('SIGTERM')
+    assert.equal((await cluster.ended).code, 0)
+    assert.doesNotMatch(cluster.text(), OPENED)
+  },
+)
 
-test('SIGUSR1 opens no debugger in the operator, nor in what merely asks', POSIX, async (t) => {
-  // An API server that lets everybody wait.
+test('SIGUSR1 does not open the debugger in the operator or a client command', POSIX, async (t) => {
+  // An API server that never responds.
   const api = createServer(() => {}).listen(0, '127.0.0.1')
   t.after(() => api.closeAllConnections())
   t.after(() => api.close())

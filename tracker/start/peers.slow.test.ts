@@ -1,5 +1,5 @@
-// Replicas that are introduced by --peers-file, as processes: by the right key, past a dead address; and one
-// with another key, which stays out, is named on both sides, and does no harm.
+// Tests `--peers-file` with real processes: joining despite a dead address, rejecting a replica with the
+// wrong key, and finding members that moved.
 
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
@@ -42,7 +42,7 @@ function replicas(t: TestContext) {
     await ctlCommand(['status', '--json', ...where], { environment: {}, out, err: out })
     return JSON.parse(text) as Status
   }
-  /** Asks until it is so; each answer takes a while, so this does not spin. */
+  /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
   const until = async (control: unknown, is: (status: Status) => boolean, key = 'right'): Promise<Status> => {
     for (;;) {
       const now = await status(control, key)
@@ -52,7 +52,7 @@ function replicas(t: TestContext) {
   return { dir, start, until }
 }
 
-test('a peers file introduces a replica by the right key, and one with another key is refused and named', {
+test('a replica joins through a peers file, and one with the wrong key is rejected and reported', {
   timeout: 90_000,
 }, async (t) => {
   const { dir, start, until } = replicas(t)
@@ -60,14 +60,14 @@ test('a peers file introduces a replica by the right key, and one with another k
   const first = start('r0', port, [`--initial-members=r0=127.0.0.1:${port}`])
   const { http, control } = await first.line(/^answering$/)
 
-  // The first address of the file is dead.
+  // The first address in the file is unreachable.
   const peers = join(dir, 'peers.json')
   writeFileSync(peers, `["127.0.0.1:1", {"name": "r0", "address": "127.0.0.1:${port}"}]`)
   const joined = start('r1', port + 10, [`--peers-file=${peers}`, '--id=7'])
   assert.equal((await joined.line(/^answering$/)).id, 7)
 
-  const stranger = start('r2', port + 20, [`--peers-file=${peers}`], 'wrong')
-  const waits = await stranger.line(/^waiting: /)
+  const outsider = start('r2', port + 20, [`--peers-file=${peers}`], 'wrong')
+  const waits = await outsider.line(/^waiting: /)
   const its = await until(waits.control, (s) => /another network key/.test(s.birthAwaits), 'wrong')
   assert.match(
     its.birthAwaits,
@@ -83,22 +83,22 @@ test('a peers file introduces a replica by the right key, and one with another k
   )
   assert.ok(![...Object.values(KEYS)].some((secret) => JSON.stringify([ours, its]).includes(secret)))
 
-  // Nobody is disturbed: both members answer, and know the number that was asked for.
+  // The cluster is unaffected: it keeps serving, and both members have the expected IDs.
   assert.deepEqual(ours.raft!.members.map((m) => [m.name, m.number]).sort(), [
     ['r0', 1],
     ['r1', 7],
   ])
   assert.match((await get(http, announce(7001))).text, /8:interval/)
-  stranger.child.kill('SIGTERM')
-  assert.equal((await stranger.ended).code, 0)
+  outsider.child.kill('SIGTERM')
+  assert.equal((await outsider.ended).code, 0)
 
-  // A number that another member has is refused for good.
+  // An ID that another member already has is a permanent error.
   const twice = start('r3', port + 20, [`--peers-file=${peers}`, '--id=7'])
   assert.equal((await twice.ended).code, 64)
   assert.match(twice.text(), /the ID 7 is that of r1: start r3 with another --id, or with none/)
 })
 
-test('members that have moved at once find each other by the file, and a faulty one is told', {
+test('members that all moved find each other through the peers file, and an invalid file is reported', {
   timeout: 90_000,
 }, async (t) => {
   const { dir, start, until } = replicas(t)
@@ -120,9 +120,9 @@ test('members that have moved at once find each other by the file, and a faulty 
   )
   assert.equal(whole.raft!.members.length, 2)
   writeFileSync(peers, '["127.0.0.1"]')
-  const told = await until(control, (s) => s.warnings.some((w) => /peers file/.test(w)))
+  const warned = await until(control, (s) => s.warnings.some((w) => /peers file/.test(w)))
   assert.match(
-    told.warnings.join(),
+    warned.warnings.join(),
     /entry 1: "127\.0\.0\.1" is no address.*What was read before stays in force/,
   )
 })

@@ -1,5 +1,5 @@
-// Real processes of skep for tests: their lines as they come, their end, and what one can ask them.
-// Refuses: waiting for time; everything here waits for a line, an answer or an end.
+// Test helpers that run real `skep` processes and expose their output, exit status and HTTP endpoints. They
+// wait for events, never for a fixed time.
 
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -34,17 +34,20 @@ export type Line = Readonly<Record<string, unknown>> & { readonly msg: string }
 export type Skep = {
   readonly child: ChildProcess
   readonly ended: Promise<{ readonly code: number | null; readonly signal: string | null }>
-  /** All that came on standard output and error. */
+  /** Returns all standard output and standard error so far. */
   text(): string
-  /** The first line of the log that says so, now or later; rejects when the process ends without it. */
+  /** Resolves with the first past or future log line that matches. Rejects if the process exits first. */
   line(pattern: RegExp): Promise<Line>
-  /** The first text on either output that says so. */
+  /** Resolves with the first match in the combined output. */
   said(pattern: RegExp): Promise<string>
 }
 
 type Start = (program: string, args: readonly string[], options: SpawnOptions) => ChildProcess
 
-/** Starts skep with these words; it is killed when the test ends. `start`: as somebody else, say. */
+/**
+ * Starts skep with these arguments and kills it when the test ends. `start` replaces `spawn`, for example to
+ * run as another user.
+ */
 export function skep(
   t: TestContext,
   args: readonly string[],
@@ -58,14 +61,14 @@ export function skep(
   })
   t.after(() => child.kill('SIGKILL'))
   let text = ''
-  const looks = new Set<() => void>()
+  const listeners = new Set<() => void>()
   const lines: Line[] = []
   for (const stream of [child.stdout, child.stderr]) {
     if (stream === null) continue
     createInterface({ input: stream }).on('line', (line) => {
       text += `${line}\n`
       if (line.startsWith('{')) lines.push(JSON.parse(line) as Line)
-      for (const look of looks) look()
+      for (const check of listeners) check()
     })
   }
   const ended = new Promise<{ code: number | null; signal: string | null }>((resolve) =>
@@ -73,14 +76,14 @@ export function skep(
   )
   const until = <T>(what: string, find: () => T | undefined): Promise<T> =>
     new Promise((resolve, reject) => {
-      const look = (): void => {
+      const check = (): void => {
         const found = find()
         if (found === undefined) return
-        looks.delete(look)
+        listeners.delete(check)
         resolve(found)
       }
-      looks.add(look)
-      look()
+      listeners.add(check)
+      check()
       void ended.then(() => reject(new Error(`ended without ${what}: ${text}`)))
     })
   return {
@@ -92,21 +95,21 @@ export function skep(
   }
 }
 
-export type Answer = { readonly status: number; readonly text: string }
+export type HttpResult = { readonly status: number; readonly text: string }
 
-export async function get(port: unknown, path: string): Promise<Answer> {
+export async function get(port: unknown, path: string): Promise<HttpResult> {
   const response = await fetch(`http://127.0.0.1:${port}${path}`)
   return { status: response.status, text: await response.text() }
 }
 
-/** A tracker on free ports that answers. */
+/** Starts a tracker on free ports and resolves once it is serving. */
 export async function answering(t: TestContext, dataDir: string, ...more: string[]) {
   const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`, ...more])
   const { http, udp, control } = await tracker.line(/^answering$/)
   return { ...tracker, udp, control, get: (path: string) => get(http, path) }
 }
 
-/** A port after which those of two more replicas, 10 apart, are free as well. */
+/** Returns a free port for which the ports 10 and 20 higher are also free. */
 export async function freeStep(): Promise<number> {
   for (;;) {
     const port = 20_000 + Math.floor(Math.random() * 10_000)

@@ -1,13 +1,12 @@
-// Replicas with certificates alone, as processes: they are born by asking each other, a newcomer is brought
-// up by a snapshot, one goes on alone when the others are lost; and who has a certificate of another
-// authority is named on both sides.
+// Tests real replicas with `--replica-tls=required`: bootstrap, joining by snapshot, recovery from quorum
+// loss, and rejection of a certificate from another CA.
 
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { ctlCommand } from '../ctl.ts'
-import { others, ours, papers } from '../replica-thread/papers.case.ts'
+import { clusterCa, foreignCa, replicaPem } from '../replica-thread/papers.case.ts'
 import { announce, folder, freeStep, get, LOCAL, type Skep, skep } from './process.case.ts'
 
 type Status = {
@@ -31,7 +30,7 @@ function replicas(t: TestContext) {
   const dir = folder(t)
   const key = join(dir, 'network.key')
   writeFileSync(key, 'k'.repeat(40), { mode: 0o600 })
-  const tls = (name: string, pem = papers(name)): string[] =>
+  const tls = (name: string, pem = replicaPem(name)): string[] =>
     (['cert', 'key', 'ca'] as const).map((what) => {
       const path = join(dir, `${name}.${what}`)
       writeFileSync(path, pem[what], { mode: 0o600 })
@@ -51,7 +50,7 @@ function replicas(t: TestContext) {
     return { code: await ctlCommand([...args], { environment: {}, out, err: out }), text }
   }
   const asked = (control: unknown): string[] => [`--control-port=${control}`, `--network-key-file=${key}`]
-  /** Asks until it is so; each answer takes a while, so this does not spin. */
+  /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
   const until = async (control: unknown, is: (status: Status) => boolean): Promise<Status> => {
     for (;;) {
       const now = JSON.parse((await ctl('status', '--json', ...asked(control))).text) as Status
@@ -61,7 +60,7 @@ function replicas(t: TestContext) {
   return { dir, start, tls, ctl, asked, until }
 }
 
-test('with certificates alone a cluster is born, grows by a snapshot and outlives its majority; others stay out', {
+test('with replica TLS required, a cluster bootstraps, grows by snapshot, rejects a foreign CA and recovers', {
   timeout: 400_000,
 }, async (t) => {
   const { dir, start, tls, ctl, asked, until } = replicas(t)
@@ -72,7 +71,7 @@ test('with certificates alone a cluster is born, grows by a snapshot and outlive
   const second = start('r1', port + 10, [named])
   const [a, b] = await Promise.all([first.line(/^answering$/), second.line(/^answering$/)])
 
-  // What is announced at either one is known to both, and to a newcomer that gets it as a snapshot.
+  // Announces at either replica must reach both, and also a new member through a snapshot.
   for (const [i, { http }] of [a, b].entries())
     assert.match((await get(http, announce(7001 + i))).text, /8:interval/)
   for (const { control } of [a, b]) assert.equal((await ctl('snapshot', 'take', ...asked(control))).code, 0)
@@ -85,21 +84,21 @@ test('with certificates alone a cluster is born, grows by a snapshot and outlive
   )
   assert.deepEqual(raft!.refusedDials, [])
 
-  // Somebody else's authority has issued this one.
-  const by = tls('r3', papers('r3', others))
-  const stranger = start('r3', port + 5, [`--join=127.0.0.1:${port}`], by)
-  const waits = await stranger.line(/^waiting: /)
+  // This certificate comes from a different CA.
+  const by = tls('r3', replicaPem('r3', foreignCa))
+  const outsider = start('r3', port + 5, [`--join=127.0.0.1:${port}`], by)
+  const waits = await outsider.line(/^waiting: /)
   const its = await until(waits.control, (s) => /--replica-tls-ca does not have/.test(s.birthAwaits))
   assert.match(its.birthAwaits, /the certificate for r0 comes from an authority/)
-  const told = await until(a.control, (s) => s.raft!.refusedDials.length > 0)
+  const rejected = await until(a.control, (s) => s.raft!.refusedDials.length > 0)
   assert.match(
-    told.raft!.refusedDials[0]!.reason,
+    rejected.raft!.refusedDials[0]!.reason,
     /the certificate for r3 comes from an authority that --replica-tls-ca/,
   )
-  assert.ok(told.warnings.some((w) => /turned away 127\.0\.0\.1: the certificate for r3/.test(w)))
-  stranger.child.kill('SIGKILL')
+  assert.ok(rejected.warnings.some((w) => /turned away 127\.0\.0\.1: the certificate for r3/.test(w)))
+  outsider.child.kill('SIGKILL')
 
-  // Two of three are lost for good.
+  // Lose two of the three replicas permanently.
   for (const { child } of [second, third]) child.kill('SIGKILL')
   first.child.kill('SIGTERM')
   await first.ended
@@ -108,15 +107,15 @@ test('with certificates alone a cluster is born, grows by a snapshot and outlive
   assert.match((await get(alone.http, announce(7004))).text, /8:completei4e/)
 })
 
-test('a replica does not start with a certificate that the others would refuse', async (t) => {
+test('a replica does not start with a certificate that the others would reject', async (t) => {
   const { start, tls } = replicas(t)
   const members = '--initial-members=r0=127.0.0.1:1'
-  for (const [pem, sentence] of [
-    [papers('r7'), /it is for r7, and this replica is r0/],
-    [papers('r0', others, [ours]), /none of the authorities in --replica-tls-ca has issued it/],
+  for (const [pem, expected] of [
+    [replicaPem('r7'), /it is for r7, and this replica is r0/],
+    [replicaPem('r0', foreignCa, [clusterCa]), /none of the authorities in --replica-tls-ca has issued it/],
   ] as const) {
     const refused = start('r0', 1, [members], tls('r0', pem))
     assert.equal((await refused.ended).code, 64)
-    assert.match(refused.text(), sentence)
+    assert.match(refused.text(), expected)
   }
 })

@@ -1,5 +1,5 @@
-// One whole process as a service manager runs it: it answers, is stopped, and has kept what it answered. All
-// else about real processes is in *.slow.test.ts.
+// Fast smoke test with a real process: announced peers survive a restart. The other process tests are in
+// *.slow.test.ts.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -15,7 +15,7 @@ import { bareEnvironment } from '@skep/testing/environment.ts'
 const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 const ANNOUNCE = '/announce?info_hash=aaaaaaaaaaaaaaaaaaaa&left=0&event=started&compact=1'
 
-test('what a tracker answered is there after it was stopped and started again', async (t) => {
+test('announced peers survive a stop and restart', async (t) => {
   const dataDir = mkdtempSync(join(tmpdir(), 'skep-restart-'))
   t.after(() => rmSync(dataDir, { recursive: true, force: true }))
   const ports = ['udp', 'proxied-udp', 'http', 'control', 'health'].flatMap((port) => [`--${port}-port`, '0'])
@@ -32,15 +32,15 @@ test('what a tracker answered is there after it was stopped and started again', 
     t.after(() => child.kill('SIGKILL'))
     let http = 0
     for await (const line of createInterface({ input: child.stdout! })) {
-      const said = JSON.parse(line) as { msg: string; http: number }
-      if (said.msg === 'answering') {
-        http = said.http
+      const entry = JSON.parse(line) as { msg: string; http: number }
+      if (entry.msg === 'answering') {
+        http = entry.http
         break
       }
     }
     const peer = `&peer_id=-XX0000-00000000${port}&port=${port}`
-    const answer = await fetch(`http://127.0.0.1:${http}${ANNOUNCE}${peer}`)
-    assert.match(await answer.text(), new RegExp(`8:completei${seeders}e`))
+    const response = await fetch(`http://127.0.0.1:${http}${ANNOUNCE}${peer}`)
+    assert.match(await response.text(), new RegExp(`8:completei${seeders}e`))
     const end = once(child, 'exit')
     child.kill('SIGTERM')
     assert.equal((await end)[0], 0)

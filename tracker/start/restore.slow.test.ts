@@ -1,5 +1,5 @@
-// A file comes back into clusters that run: real processes, of which one is away, one is slow, and one is
-// killed between the sheets and the entry that puts them in force.
+// Tests restoring a backup into running clusters of real processes, including a down replica, a slow replica,
+// and a leader that is killed before the restore is activated.
 
 import assert from 'node:assert/strict'
 import { copyFileSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
@@ -10,12 +10,12 @@ import { clusterClient } from '../ctl/client.ts'
 import { ctlCommand } from '../ctl.ts'
 import { controlToken } from '../keys/network-key.ts'
 import { chunksIn } from '../replica/transfer/export.ts'
-import { bornTable } from '../swarm/born.case.ts'
+import { bootstrappedTable } from '../swarm/born.case.ts'
 import { PUT, SEEDER } from '../swarm/change.ts'
 import { type Difference, differenceOf } from '../swarm/difference.ts'
 import { BatchWriter, batchEntry } from '../swarm/entry.ts'
 import { limitsFor } from '../swarm/layout.ts'
-import { sheetsOf } from '../swarm/sheets.ts'
+import { restoreChunksOf } from '../swarm/sheets.ts'
 import { tableOf } from '../swarm/snapshot-keys.ts'
 import type { Store } from '../swarm/store.ts'
 import { announce, answering, folder, freeStep, HASH, LOCAL, skep } from './process.case.ts'
@@ -31,7 +31,7 @@ async function ctl(...args: string[]): Promise<{ code: number; text: string }> {
   return { code: await ctlCommand(args, { environment: {}, out: write, err: write }), text }
 }
 
-test('a running cluster takes a file once it is named, and says before what it forgets', async (t) => {
+test('restoring into a running cluster previews the loss and requires the cluster ID', async (t) => {
   const dir = folder(t)
   const [file, data] = [join(dir, 'table.skep'), join(dir, 'data')]
   const { control, get } = await answering(t, data)
@@ -59,7 +59,8 @@ test('a running cluster takes a file once it is named, and says before what it f
     [1, true],
     unnamed.text,
   )
-  // Where only the cluster's key lies, as in the folder of `skep start --replicas`, no second one begins.
+  // A directory with only the cluster's key, as with `skep start --replicas`, must not become a second
+  // cluster.
   const beside = join(dir, 'beside')
   mkdirSync(beside)
   copyFileSync(join(data, 'network.key'), join(beside, 'network.key'))
@@ -75,7 +76,7 @@ test('a running cluster takes a file once it is named, and says before what it f
   assert.match((await get(announce(7006))).text, /8:completei4e/)
   assert.doesNotMatch((await get(`/scrape?info_hash=${OTHER.replace(/../g, '%$&')}`)).text, /8:completei1e/)
 
-  // Where nothing is there to lose nothing needs to be named.
+  // An empty cluster needs no confirmation.
   const fresh = await answering(t, join(dir, 'fresh'))
   const into = await ctl(
     ...['snapshot', 'restore', file],
@@ -85,7 +86,7 @@ test('a running cluster takes a file once it is named, and says before what it f
   assert.match((await fresh.get(announce(7006))).text, /8:completei4e/)
 })
 
-test('a new cluster begins with --load; one that is there is left alone, and a file that is none is refused', async (t) => {
+test('--load initializes a new cluster, is ignored by an existing one, and rejects an invalid file', async (t) => {
   const dir = folder(t)
   const [saves, data] = [join(dir, 'saves'), join(dir, 'data')]
   mkdirSync(saves)
@@ -115,9 +116,9 @@ test('a new cluster begins with --load; one that is there is left alone, and a f
   assert.match(refused.text(), /--load .*: this is no usable snapshot file/)
 })
 
-/** A table with so many peers in 100 swarms. */
+/** Returns a table with `peers` peers in 100 swarms. */
 function tableWith(peers: number): Store {
-  const { store, apply } = bornTable(limitsFor(16 << 20, false))
+  const { store, apply } = bootstrappedTable(limitsFor(16 << 20, false))
   const writer = new BatchWriter(1 << 20)
   const words = new Int32Array(24 * 1000)
   for (let batch = 0; batch * 1000 < peers; batch++) {
@@ -134,7 +135,7 @@ function tableWith(peers: number): Store {
   return store
 }
 
-/** Three replicas that can be killed and started again. */
+/** Starts three replicas that can be killed and restarted. */
 async function three(t: TestContext, ...all: string[]) {
   const dir = folder(t)
   const port = await freeStep()
@@ -168,20 +169,20 @@ async function leaderOf(replicas: readonly Replica[]): Promise<Replica> {
     for (const replica of replicas) if ((await replica.client.status({})).raft?.role === 4) return replica
 }
 
-/** What a replica holds, beside the table that it should. */
-async function heldBy({ client }: Replica, wanted: Store): Promise<Difference> {
+/** Returns the difference between a replica's table and the expected one. */
+async function differenceAt({ client }: Replica, expected: Store): Promise<Difference> {
   const pieces = async function* () {
     for await (const { piece } of client.saveSnapshot({})) yield piece
   }
-  return differenceOf(await tableOf(chunksIn(pieces())), wanted, 1)
+  return differenceOf(await tableOf(chunksIn(pieces())), expected, 1)
 }
 
-test('one is away, one is slow, the leader is killed in the middle: nothing; then all of it, on all three', {
+test('a restore interrupted by killing the leader changes nothing, and a retry reaches all three replicas', {
   timeout: 300_000,
 }, async (t) => {
   const { start, replicas } = await three(t)
   const table = tableWith(20_000)
-  const sheets = [...sheetsOf(table)].map((sheet) => new Uint8Array(sheet.buffer))
+  const sheets = [...restoreChunksOf(table)].map((sheet) => new Uint8Array(sheet.buffer))
   assert.ok(sheets.length > 1)
   const first = await leaderOf(replicas)
   for (const port of [7001, 7002]) await first.get(announce(port))
@@ -194,7 +195,7 @@ test('one is away, one is slow, the leader is killed in the middle: nothing; the
   const cut = first.client.restoreSwarms(
     (async function* () {
       for (const sheet of sheets.slice(0, -1)) yield { replaceClusterId, sheet }
-      // All that was sent is in the log, and the last words are not said.
+      // Wait until the chunks sent so far are applied, then kill the leader before the restore completes.
       while ((await first.client.status({})).raft!.appliedIndex < indexBefore + BigInt(sheets.length - 1))
         await wait(20)
       await first.kill()
@@ -215,27 +216,27 @@ test('one is away, one is slow, the leader is killed in the middle: nothing; the
   )
   await assert.rejects(refused, /does not lead: ask r\d/)
   await second.client.injectFault({ member: `r${other.i}`, delayMs: 30, durationMs: 60_000 })
-  const answer = await second.client.restoreSwarms(
+  const response = await second.client.restoreSwarms(
     (async function* () {
       for (const sheet of sheets) yield { replaceClusterId, sheet }
       yield { replaceClusterId, sheets: sheets.length }
     })(),
   )
-  assert.deepEqual([answer.torrents, answer.peers], [100n, 20_000n])
+  assert.deepEqual([response.torrents, response.peers], [100n, 20_000n])
   const third = await start(first.i)
   const { appliedIndex } = (await second.client.status({})).raft!
-  const wanted = { forgotten: 0, fresh: 0, kept: 20_000, torrents: 0, first: [] }
+  const expected = { forgotten: 0, fresh: 0, kept: 20_000, torrents: 0, first: [] }
   for (const replica of [second, other, third]) {
     while ((await replica.client.status({})).raft!.appliedIndex < appliedIndex) await wait(20)
-    assert.deepEqual(await heldBy(replica, table), wanted)
+    assert.deepEqual(await differenceAt(replica, table), expected)
   }
-  // A start that reads the log again comes to the same.
+  // Replaying the log after a restart gives the same table.
   await other.kill()
   const again = await start(other.i)
-  assert.deepEqual(await heldBy(again, table), wanted)
+  assert.deepEqual(await differenceAt(again, table), expected)
 })
 
-test('of initial members the founder loads its file, and the others come to it, with or without one', {
+test('with --load, all initial members form one cluster that holds the loaded table', {
   timeout: 300_000,
 }, async (t) => {
   const dir = folder(t)

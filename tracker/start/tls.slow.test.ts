@@ -1,5 +1,5 @@
-// A certificate that is replaced again and again while clients of every sort announce: none of them gets
-// anything but its answer, and connections last as long as their clients want.
+// Tests certificate renewal under load. HTTP/1.1, HTTP/2 and WebSocket clients must see no errors and no
+// closed connections.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -17,18 +17,18 @@ const ROUNDS = 50
 const authority = makeAuthority('Test', 2)
 const ca = authority.pair.cert
 
-/** Puts the certificate number `n` where the replica looks, as renewers do: one file after the other. */
+/** Installs certificate number `n` by replacing the key and then the certificate, as renewal tools do. */
 function renew(path: string, n: number): void {
   const pair = authority.issue({ names: [`n${n}`, '127.0.0.1'], days: 1 })
   for (const part of ['key', 'cert'] as const) {
     writeFileSync(`${path}.new`, pair[part])
-    // Left alone for a while: nobody waits whether more is written.
+    // Backdate the file, so that the replica does not wait for further writes.
     utimesSync(`${path}.new`, 1000 + n, 1000 + n)
     renameSync(`${path}.new`, `${path}.${part}`)
   }
 }
 
-test(`${ROUNDS} certificates one after another under load: no request fails, no connection ends`, async (t) => {
+test(`${ROUNDS} certificate renewals under load cause no failed requests or closed connections`, async (t) => {
   const home = folder(t)
   const path = join(home, 'tls')
   renew(path, 0)
@@ -37,16 +37,16 @@ test(`${ROUNDS} certificates one after another under load: no request fails, no 
     ...[`--tls-cert=${path}.cert`, `--tls-key=${path}.key`, '--tls=required'],
   ])
   const port = Number((await replica.line(/answering/)).http)
-  const place = { host: '127.0.0.1', port, ca }
+  const target = { host: '127.0.0.1', port, ca }
   const done = { fresh: 0, kept: 0, http2: 0, webSocket: 0 }
   let stopped = false
-  const loop = async (kind: keyof typeof done, ask: (n: number) => Promise<unknown>): Promise<void> => {
-    while (!stopped) await ask(++done[kind])
+  const loop = async (kind: keyof typeof done, send: (n: number) => Promise<unknown>): Promise<void> => {
+    while (!stopped) await send(++done[kind])
   }
 
   const byHttp = (agent: Agent | false, n: number): Promise<void> =>
     new Promise((resolve, reject) => {
-      get({ ...place, path: announce(1000 + (n % 1000)), agent }, (response) => {
+      get({ ...target, path: announce(1000 + (n % 1000)), agent }, (response) => {
         assert.equal(response.statusCode, 200)
         response.resume().once('end', resolve).once('error', reject)
       }).once('error', reject)
@@ -69,8 +69,8 @@ test(`${ROUNDS} certificates one after another under load: no request fails, no 
   const text = JSON.stringify({ action: 'announce', info_hash: id, peer_id: id, numwant: 0, left: 0 })
   const byWebSocket = async (): Promise<void> => {
     browser.send(text)
-    const [answer] = await once(browser, 'message')
-    assert.equal(JSON.parse(String(answer)).complete, 1)
+    const [reply] = await once(browser, 'message')
+    assert.equal(JSON.parse(String(reply)).complete, 1)
   }
 
   const load = Promise.all([
@@ -79,8 +79,8 @@ test(`${ROUNDS} certificates one after another under load: no request fails, no 
     loop('http2', byHttp2),
     loop('webSocket', byWebSocket),
   ])
-  const shown = async (): Promise<string> => {
-    const socket = connect(place)
+  const servedName = async (): Promise<string> => {
+    const socket = connect(target)
     await once(socket, 'secureConnect')
     const name = String(socket.getPeerCertificate().subject.CN)
     socket.destroy()
@@ -90,7 +90,7 @@ test(`${ROUNDS} certificates one after another under load: no request fails, no 
     for (let n = 1; n <= ROUNDS; n++) {
       renew(path, n)
       let name: string
-      do name = await shown()
+      do name = await servedName()
       while (name !== `n${n}`)
     }
     stopped = true

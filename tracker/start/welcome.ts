@@ -1,5 +1,4 @@
-// What people see when a tracker starts in their terminal: what runs where, with announce URLs to paste.
-// Refuses: starting anything.
+// Formats the startup banners of `skep start`, with the addresses and announce URLs to paste.
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,15 +8,15 @@ import { OPTIONS } from '../config/options.ts'
 import type { TrackerConfig } from '../config/shape.ts'
 import { parseAddress } from '../http/address.ts'
 import type { Running } from '../main.ts'
-import { portsAbove } from '../multicast/options.ts'
-import { addressClass4, addressClass6, addressRefusal, PRIVATE, PUBLIC } from '../swarm/address.ts'
+import { portOffset } from '../multicast/options.ts'
+import { addressClass4, addressClass6, addressRejectionMessage, PRIVATE, PUBLIC } from '../swarm/address.ts'
 import type { Settings } from '../swarm/settings.ts'
 
-/** What runs where, with announce URLs to paste. */
+/** Returns the banner for a single replica. */
 export function welcome(running: Running, id: number, config: TrackerConfig): string {
   const { ports, hosts, networkKey, settings } = running
   const names = hosts.flatMap(addressesOf)
-  const ctl = ctlWords('status', ports.control, config)
+  const ctl = ctlCommandLine('status', ports.control, config)
   const { allowPrivate } = settings()
   const s = config.tls === 'required' ? 's' : ''
   const urls = ['udp', `http${s}`].flatMap((kind) =>
@@ -39,34 +38,39 @@ ${sidecarLine(ports, config)}
 `
 }
 
-/** How this network's programs find it without an address, where a sidecar can run. */
+/** Returns the line with the sidecar command, or '' if no sidecar can run here. */
 function sidecarLine({ control, proxiedUdp }: Running['ports'], config: TrackerConfig): string {
   if (process.platform !== 'linux' || proxiedUdp === 0) return ''
-  return `  Multicast    ${sidecarWords(proxiedUdp, control, config)}   (run it, too: the local network finds the tracker without an address)\n`
+  return `  Multicast    ${sidecarCommand(proxiedUdp, control, config)}   (run it, too: the local network finds the tracker without an address)\n`
 }
 
 function sidecarLines(rows: readonly ClusterRow[], config: TrackerConfig, keyFile: string): string {
   if (process.platform !== 'linux' || rows.some(({ proxiedUdpPort }) => proxiedUdpPort === 0)) return ''
-  const lines = rows.map((row) => `    ${sidecarWords(row.proxiedUdpPort, row.control, config, keyFile)}\n`)
+  const lines = rows.map((row) => `    ${sidecarCommand(row.proxiedUdpPort, row.control, config, keyFile)}\n`)
   return `
   Programs on this network find it without an address once each replica has its sidecar:
 ${lines.join('')}`
 }
 
-function sidecarWords(proxiedUdp: number, control: number, config: TrackerConfig, keyFile?: string): string {
+function sidecarCommand(
+  proxiedUdp: number,
+  control: number,
+  config: TrackerConfig,
+  keyFile?: string,
+): string {
   const words = [
     'multicast',
     ...(proxiedUdp === OPTIONS.proxiedUdpPort.default ? [] : ['--replica', `127.0.0.1:${proxiedUdp}`]),
-    ...(control === OPTIONS.controlPort.default + portsAbove(proxiedUdp)
+    ...(control === OPTIONS.controlPort.default + portOffset(proxiedUdp)
       ? []
       : ['--control', `127.0.0.1:${control}`]),
-    ...keyWords(config, keyFile),
+    ...keyFlags(config, keyFile),
   ]
   return `${skepCommand()} ${shellWords(words)}`
 }
 
-/** What it does, before it is done: the first start on a folder takes a moment. */
-export const firstWords = (config: TrackerConfig): string =>
+/** Returns the message printed before startup, since the first start in a directory takes a moment. */
+export const startingMessage = (config: TrackerConfig): string =>
   existsSync(join(config.dataDir, 'replica'))
     ? `skep: starting ${config.name} with what it knew in ${config.dataDir}\n`
     : `skep: starting ${config.name}: a new tracker, alone, ${config.load === null ? 'without torrents' : `with the torrents of ${config.load}`}; its data go to ${config.dataDir}, announce URLs follow\n`
@@ -74,21 +78,21 @@ export const firstWords = (config: TrackerConfig): string =>
 const urlLine = (kind: string, host: string, port: number, allowPrivate: Settings['allowPrivate']): string =>
   `    ${kind}://${host}:${port}/announce${refusedText(host, allowPrivate)}`
 
-/** Browsers have no address that could be refused. */
+/** WebTorrent peers have no IP address that could be rejected, so this line is never marked. */
 const webLine = (s: string, host: string, port: number): string =>
   `    ws${s}://${host}:${port}/announce   (browsers: WebTorrent)`
 
-/** Whoever announces from this address, as from this machine, would hear so: said before. */
+/** Returns a warning if announces from this address would be rejected, or '' otherwise. */
 export function refusedText(host: string, allowPrivate: Settings['allowPrivate']): string {
-  const asker = parseAddress(host.replace(/^\[|\]$/g, ''))
-  if (asker === null) return ''
-  const [a = 0, b = 0, c = 0, d = 0] = asker.words
-  const kind = asker.v6 ? addressClass6(a, b, c, d) : addressClass4(a)
+  const address = parseAddress(host.replace(/^\[|\]$/g, ''))
+  if (address === null) return ''
+  const [a = 0, b = 0, c = 0, d = 0] = address.words
+  const kind = address.v6 ? addressClass6(a, b, c, d) : addressClass4(a)
   if (kind === PUBLIC || (kind === PRIVATE && allowPrivate !== 'off')) return ''
-  return `   (clients at this address are refused: ${addressRefusal(kind, asker.v6, [a, b, c, d])})`
+  return `   (clients at this address are refused: ${addressRejectionMessage(kind, address.v6, [a, b, c, d])})`
 }
 
-/** A replica of `skep start --replicas`, as it runs. */
+/** A running replica of `skep start --replicas`. */
 export type ClusterRow = {
   readonly name: string
   readonly id: number
@@ -97,7 +101,7 @@ export type ClusterRow = {
   readonly http: number
   readonly control: number
   readonly replicaPort: number
-  /** 0: the system chose one, or there is none. */
+  /** 0 if the port is disabled or was chosen by the system. */
   readonly proxiedUdpPort: number
   readonly dataDir: string
   readonly hosts: readonly string[]
@@ -106,7 +110,7 @@ export type ClusterRow = {
 
 const HEAD = ['replica', 'ID', 'process', 'UDP', 'HTTP', 'control', 'replicas', 'data']
 
-/** What runs where, for a cluster in one terminal. */
+/** Returns the banner for a cluster. */
 export function clusterWelcome(rows: readonly ClusterRow[], config: TrackerConfig, keyFile: string): string {
   const cells = rows.map((r) =>
     [r.name, r.id, r.pid, r.udp, r.http, r.control, r.replicaPort, r.dataDir].map(String),
@@ -129,7 +133,7 @@ ${[HEAD, ...cells].map(line).join('\n')}
 ${urls.join('\n')}
   Each replica knows every peer, and a client that gets no answer goes on to the next tier${others(names, rows[0]!.allowPrivate)}.
 
-  Who leads    ${ctlWords('members', rows[0]!.control, config, keyFile)}   (any replica's control port)
+  Who leads    ${ctlCommandLine('members', rows[0]!.control, config, keyFile)}   (any replica's control port)
   Network key  ${keyFile}
 ${sidecarLines(rows, config, keyFile)}
   Ctrl-C stops all of them, and nothing is forgotten. To see what a cluster is for: kill -9 one of the processes.
@@ -137,20 +141,20 @@ ${sidecarLines(rows, config, keyFile)}
 `
 }
 
-/** The replicas' other addresses: those from where clients would be refused are left out. */
+/** Lists the replicas' other addresses, except those from which announces would be rejected. */
 function others(names: readonly string[], allowPrivate: Settings['allowPrivate']): string {
   const taken = names.slice(1).filter((name) => refusedText(name, allowPrivate) === '')
   return taken.length === 0 ? '' : `; also at ${taken.join(', ')}`
 }
 
-/** How to ask the replica at this control port. */
-function ctlWords(what: string, control: number, config: TrackerConfig, keyFile?: string): string {
+/** Returns the `skep ctl` command line for the replica at this control port. */
+function ctlCommandLine(what: string, control: number, config: TrackerConfig, keyFile?: string): string {
   const port = control === OPTIONS.controlPort.default ? [] : ['--control-port', String(control)]
-  return `${skepCommand()} ${shellWords(['ctl', what, ...port, ...keyWords(config, keyFile)])}`
+  return `${skepCommand()} ${shellWords(['ctl', what, ...port, ...keyFlags(config, keyFile)])}`
 }
 
-/** Where the network key is, for those who need it. */
-const keyWords = ({ networkKeyFile, dataDir }: TrackerConfig, keyFile?: string): string[] =>
+/** Returns the flags that locate the network key. */
+const keyFlags = ({ networkKeyFile, dataDir }: TrackerConfig, keyFile?: string): string[] =>
   networkKeyFile !== null
     ? ['--network-key-file', keyFile ?? networkKeyFile]
     : dataDir === OPTIONS.dataDir.default

@@ -1,24 +1,24 @@
-// Seeders and leechers of all torrents together: the table is walked a piece a second, so that nobody waits
-// for it. Refuses: to be exact while the table changes; each torrent's own counts are.
+// Counts the seeders and leechers of all torrents. The table is scanned in small slices, one per second, so
+// that the scan never blocks requests. The totals are approximate while the table changes.
 
 import { C_TORRENT_TOP, RECORD, T_STATE } from '../swarm/layout.ts'
 import type { Store } from '../swarm/store.ts'
 
-/** Torrents looked at in one step: about a millisecond. */
+/** Number of torrents per step, which takes about a millisecond. */
 const STEP_TORRENTS = 65_536
 
-export type Census = {
+export type PeerTotals = {
   readonly seeders: number
   readonly leechers: number
-  /** Walks on; whole counts are replaced when the end is reached. */
+  /** Scans the next slice. The totals are updated when a full scan completes. */
   step(): void
 }
 
-export function censusOf(store: Store): Census {
+export function createPeerTotals(store: Store): PeerTotals {
   let at = 0
   let seeders = 0
   let leechers = 0
-  const census = {
+  const totals = {
     seeders: 0,
     leechers: 0,
     step() {
@@ -30,10 +30,10 @@ export function censusOf(store: Store): Census {
         leechers += store.leechers(at * RECORD)
       }
       if (at < top) return
-      census.seeders = seeders
-      census.leechers = leechers
+      totals.seeders = seeders
+      totals.leechers = leechers
       at = seeders = leechers = 0
     },
   }
-  return census
+  return totals
 }

@@ -1,27 +1,28 @@
-// The announce interval under load: longer when more is asked than this replica shall answer. Pure. Refuses:
-// reacting to a second's noise; an interval only takes effect when peers come back, an interval later.
+// Computes the adaptive announce interval, which grows when the response rate exceeds this replica's target.
+// The inputs are heavily smoothed, because a new interval takes effect only when peers next announce, one
+// interval later.
 
 export type IntervalLimits = {
   readonly intervalSeconds: number
   readonly intervalMaxSeconds: number
-  /** Answers a second above which the interval grows. */
+  /** Responses per second above which the interval grows. */
   readonly targetAnswers: number
 }
 
 export type IntervalState = {
   /**
-   * Answers a second, smoothed over an interval: shorter, and the bunches that every change of it makes would
-   * echo.
+   * Responses per second, smoothed over one interval. With a shorter window, the bursts caused by each change
+   * would make it oscillate.
    */
   readonly rate: number
-  /** The interval that the peers asking now were given, smoothed over its own length. */
+  /** The interval that the currently announcing peers were given, smoothed over its own length. */
   readonly heldSeconds: number
-  /** The interval to hand out now. */
+  /** The interval to return now. */
   readonly seconds: number
 }
 
-/** Largest step of the interval, as a share of it, a second. */
-const STEP = 0.002
+/** Maximum relative change of the interval per second. */
+const MAX_CHANGE_PER_SECOND = 0.002
 
 export const startInterval = (limits: IntervalLimits): IntervalState => ({
   rate: 0,
@@ -30,33 +31,33 @@ export const startInterval = (limits: IntervalLimits): IntervalState => ({
 })
 
 /**
- * One step of `elapsedSeconds` in which `answers` were given. Peers that come back every `heldSeconds` cause
- * `rate`, so there are about rate x heldSeconds of them; spread over the target that is the interval to ask
- * of them.
+ * Advances the state by `elapsedSeconds`, given the number of responses in that time. The number of peers is
+ * estimated as `rate` times `heldSeconds`, and the desired interval is that number divided by the target
+ * rate.
  */
 export function nextInterval(
   state: IntervalState,
-  answers: number,
+  responses: number,
   elapsedSeconds: number,
   limits: IntervalLimits,
 ): IntervalState {
   if (elapsedSeconds <= 0) return state
   const follow = (from: number, to: number, over: number): number =>
     to + (from - to) * Math.exp(-elapsedSeconds / over)
-  const rate = follow(state.rate, answers / elapsedSeconds, state.heldSeconds)
+  const rate = follow(state.rate, responses / elapsedSeconds, state.heldSeconds)
   const heldSeconds = follow(state.heldSeconds, state.seconds, state.heldSeconds)
-  const wished = clamp(
+  const desired = clamp(
     (rate * heldSeconds) / limits.targetAnswers,
     limits.intervalSeconds,
     limits.intervalMaxSeconds,
   )
-  const step = state.seconds * STEP * elapsedSeconds
+  const step = state.seconds * MAX_CHANGE_PER_SECOND * elapsedSeconds
   const seconds = clamp(
-    clamp(wished, state.seconds - step, state.seconds + step),
+    clamp(desired, state.seconds - step, state.seconds + step),
     limits.intervalSeconds,
     limits.intervalMaxSeconds,
   )
   return { rate, heldSeconds, seconds }
 }
 
-const clamp = (value: number, least: number, most: number): number => Math.min(most, Math.max(least, value))
+const clamp = (value: number, min: number, max: number): number => Math.min(max, Math.max(min, value))

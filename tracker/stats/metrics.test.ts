@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { CONTROL_COUNTERS, controlCounts } from '../control/server.ts'
-import { TICKET_METRICS } from '../control/ticket-metrics.ts'
+import { PASSKEY_METRICS } from '../control/ticket-metrics.ts'
 import { HTTP_COUNTERS, httpCounts } from '../http/counters.ts'
 import { COUNTERS } from '../swarm/layout.ts'
 import { sumCounters } from '../udp/counters.ts'
@@ -63,7 +63,7 @@ const sources = (replica: () => Promise<ReplicaFigures>): MetricSources => ({
   replica,
 })
 
-/** The samples of the text format, by name and labels as written. */
+/** Parses the text format into a map from name and labels to value. */
 function samples(text: string): Map<string, number> {
   const found = new Map<string, number>()
   for (const line of text.split('\n')) {
@@ -75,7 +75,7 @@ function samples(text: string): Map<string, number> {
   return found
 }
 
-test('every figure comes out under its name, and again at the next scrape', async () => {
+test('every value is exported under its name, also on a second scrape', async () => {
   const metrics = createMetrics(sources(async () => REPLICA))
   try {
     await metrics.text()
@@ -109,7 +109,7 @@ test('every figure comes out under its name, and again at the next scrape', asyn
   }
 })
 
-test('event labels are those that are documented', async () => {
+test('event labels match the documented ones', async () => {
   const metrics = createMetrics(sources(async () => REPLICA))
   try {
     const found = [...samples(await metrics.text()).keys()]
@@ -122,7 +122,7 @@ test('event labels are those that are documented', async () => {
   }
 })
 
-test('a silent replica thread leaves out its own metrics and nothing else', async () => {
+test('an unresponsive replica thread omits only its own metrics', async () => {
   const metrics = createMetrics(sources(() => Promise.reject(new Error('silent'))))
   try {
     const found = samples(await metrics.text())
@@ -146,14 +146,14 @@ function list(): string {
   const control = Object.entries(CONTROL_COUNTERS).map(
     ([name, help]) => `| \`${snakeCase(name)}\` | ${help} |`,
   )
-  const tickets = TICKET_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`)
+  const passkeys = PASSKEY_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`)
   const names = (all: readonly string[]) => all.map((name) => `\`${name}\``).join(', ')
   return [
     '| metric | kind | label | meaning |\n| --- | --- | --- | --- |',
     ...rows,
     '\n## By ticket\n\nAt `/metrics/tickets` of the control API, with the label `ticket` ([private-tracker.md](../operations/private-tracker.md#transfer-statistics)).\n',
     '| metric | kind | meaning |\n| --- | --- | --- |',
-    ...tickets,
+    ...passkeys,
     '\n## Events of the HTTP front end\n\n| event | meaning |\n| --- | --- |',
     ...http,
     '\n## Events of the front end of browsers (WebSockets)\n\n| event | meaning |\n| --- | --- |',

@@ -6,33 +6,33 @@ import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { Counter, Gauge, Registry } from 'prom-client'
 import { CONTROL_COUNTERS } from '../control/server.ts'
 import { HTTP_COUNTERS } from '../http/counters.ts'
-import type { SaveFigures } from '../opening/saves.ts'
+import type { BackupStats } from '../opening/saves.ts'
 import { COUNTERS } from '../swarm/layout.ts'
 import { UDP_COUNTERS } from '../udp/counters.ts'
 import { WEB_COUNTERS } from '../ws/counters.ts'
 
-/** How the replica stands, as its thread last told. */
+/** The replica's state, as last reported by its thread. */
 export type ReplicaFigures = {
   readonly role: string
   readonly term: number
   readonly members: number
-  /** By which people call this replica (--id). */
+  /** The replica's short ID (`--id`). */
   readonly number: number
   readonly commit: number
   readonly applied: number
   readonly lastIndex: number
   readonly snapshotIndex: number
   readonly logBytes: number
-  /** Bytes on the connections to other members since start, TLS left out. */
+  /** Bytes exchanged with other members since startup, excluding TLS overhead. */
   readonly linkBytes: { readonly sent: number; readonly received: number }
-  /** Turns of the loop that wrote something, since start. */
+  /** Number of replica loop iterations that wrote something, since startup. */
   readonly cycles: number
-  /** Synced writes since start, and seconds spent in them. */
+  /** Number of synced writes since startup. `syncSeconds` is the time spent in them. */
   readonly syncs: number
   readonly refusedLives: number
   readonly syncSeconds: number
   readonly diskFull: boolean
-  /** A lease holds: announces are answered. */
+  /** True while the replica holds a lease and serves announces. */
   readonly serving: boolean
 }
 
@@ -43,14 +43,17 @@ export type TableFigures = {
   readonly peers4Capacity: number
   readonly peers6: number
   readonly peers6Capacity: number
-  /** Browsers; they take room for IPv6 peers. */
+  /** Number of WebTorrent peers. They use the IPv6 peer capacity. */
   readonly peersWeb: number
   readonly bytes: number
-  /** By the names of `COUNTERS`. */
+  /** Event counts by the names in `COUNTERS`. */
   readonly events: Record<string, number>
 }
 
-/** Of one that is in force: Unix milliseconds, and why its files are not; '' where they are. */
+/**
+ * State of an active certificate: its expiry in Unix milliseconds, and why its current files could not be
+ * loaded ('' if they were).
+ */
 export type CertificateFigures = { readonly expiresAt: number; readonly fault: string }
 
 export type MetricSources = {
@@ -62,13 +65,13 @@ export type MetricSources = {
   readonly web: () => Record<string, number>
   readonly controlApi: () => Record<string, number>
   readonly certificates: () => Readonly<Record<string, CertificateFigures>>
-  /** Lines of the log that nobody took, since the start. */
+  /** Returns the number of log lines that could not be written since startup. */
   readonly lostLines: () => number
-  /** Why a list's file is not in force, by list; '' where it is. */
+  /** Returns each list file's load error by list, or '' if it loaded. */
   readonly listFaults: () => Readonly<Record<string, string>>
-  /** Of `--save-to`; null: nothing is to be saved. */
-  readonly saves: () => SaveFigures | null
-  /** Rejects when the replica thread does not answer: its metrics are then left out. */
+  /** Returns statistics of the periodic backups (`--save-to`), or null if they are disabled. */
+  readonly saves: () => BackupStats | null
+  /** Rejects if the replica thread does not respond. Its metrics are then omitted. */
   readonly replica: () => Promise<ReplicaFigures>
 }
 
@@ -84,11 +87,12 @@ type Figures = {
   readonly certificates: Readonly<Record<string, CertificateFigures>>
   readonly lostLines: number
   readonly listFaults: Readonly<Record<string, string>>
-  readonly saves: SaveFigures | null
+  readonly saves: BackupStats | null
   readonly replica: ReplicaFigures | null
   readonly memory: NodeJS.MemoryUsage
   /**
-   * Seconds that the main thread's event loop came late since the last look: median, 99th percentile, worst.
+   * The main thread's event loop delay since the last scrape, in seconds: median, 99th percentile and
+   * maximum.
    */
   readonly delay: { readonly p50: number; readonly p99: number; readonly max: number }
 }
@@ -99,9 +103,9 @@ export type Metric = {
   readonly name: string
   readonly kind: MetricKind
   readonly help: string
-  /** The one label, if there is one. */
+  /** Name of the metric's only label, if it has one. */
   readonly label?: string
-  /** A number, or by label value; null leaves the metric out. */
+  /** Returns the value, or the values by label. Null omits the metric. */
   readonly read: (figures: Figures) => number | Readonly<Record<string, number>> | null
 }
 
@@ -109,10 +113,10 @@ export const ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as con
 
 export const snakeCase = (name: string): string => name.replace(/[A-Z]/g, (c) => `_${c.toLowerCase()}`)
 
-/** What waits is a gauge of its own, not an event. */
+/** False for names that end in `Now`, which are gauges and not event counters. */
 const isEvent = (name: string) => !name.endsWith('Now')
 
-/** Label values of the `event` labels, by metric. */
+/** Values of the `event` label, by metric. */
 export const EVENTS = {
   skep_table_events_total: [...COUNTERS],
   skep_udp_events_total: UDP_COUNTERS.filter(isEvent).map(snakeCase),
@@ -356,7 +360,7 @@ export const METRICS: readonly Metric[] = [
   ),
 ]
 
-/** Returns the function that makes the text of /metrics; `stop` ends the measuring of the event loop. */
+/** Creates the metrics. `text` renders /metrics, and `stop` ends the event loop monitoring. */
 export function createMetrics(sources: MetricSources): { text(): Promise<string>; stop(): void } {
   const registry = new Registry()
   const delay = monitorEventLoopDelay({ resolution: 20 })
@@ -407,7 +411,7 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
   }
 }
 
-/** Nanoseconds beyond the 20 ms at which the loop is looked at, as seconds. */
+/** Converts a delay sample from nanoseconds to seconds and subtracts the 20 ms sampling interval. */
 const seconds = (nanoseconds: number): number =>
   Number.isFinite(nanoseconds) ? Math.max(0, nanoseconds / 1e9 - 0.02) : 0
 

@@ -1,6 +1,6 @@
-// Once a second on the main thread: the interval follows the load, the census walks on, the connection-ID key
-// is renewed, and it is noted whether the replica thread still answers. Refuses: anything that must happen
-// sooner.
+// The main thread's once-per-second tick, and the readiness and liveness state. It adapts the announce
+// interval, advances the peer count scan and checks that the replica thread responds. On the leader it also
+// rotates the connection ID key and raises the cluster version.
 
 import { randomBytes } from 'node:crypto'
 import type { Logger } from '@skep/cli/log.ts'
@@ -8,36 +8,37 @@ import type { Probe } from '../http/health.ts'
 import type { ReplicaHandle } from '../replica-thread/handle.ts'
 import type { MemberStatus, ReplicaStatus } from '../replica-thread/messages.ts'
 import { WINDOW_MS } from '../swarm/connection-id.ts'
-import { type HashKey, idKeyEntry, levelEntry } from '../swarm/entry.ts'
+import { clusterVersionEntry, type HashKey, idKeyEntry } from '../swarm/entry.ts'
 import { C_ID_KEYS } from '../swarm/layout.ts'
 import type { Store } from '../swarm/store.ts'
 import { type Control, monotonicMs } from '../threads/state.ts'
-import type { Census } from './census.ts'
+import type { PeerTotals } from './census.ts'
 import { type IntervalLimits, nextInterval, startInterval } from './interval.ts'
-import { strangersTeller } from './refused.ts'
+import { rejectedReplicaWarner } from './refused.ts'
 
 const SECOND_MS = 1000
 /**
- * An election must not take a replica out of a load balancer: ready this long after the last lease,
- * milliseconds.
+ * A replica stays ready this long after its last lease, so that an election does not remove it from load
+ * balancers.
  */
 const READY_FOR_MS = 10_000
 /**
- * Who hears no other member is cut off: clients are better sent to the others; keepalives, and at least this.
+ * A replica that has heard from no other member for this many heartbeats, and at least this long, is
+ * considered partitioned and becomes unready sooner.
  */
 const CUT_OFF_KEEPALIVES = 3
 const CUT_OFF_MS = 3000
-/** A replica thread that has not answered for so long is dead, milliseconds. */
+/** Liveness fails if the replica thread has not responded for this long. */
 const SILENT_MS = 30_000
-/** Age of a connection-ID key at which the leader proposes the next, milliseconds of cluster time. */
+/** Age, in cluster time, at which the leader rotates the connection ID key. */
 export const ID_KEY_MS = 86_400_000
-/** Seconds between looks at the key's age: also the time before a proposal that failed is made again. */
-const KEY_LOOK_SECONDS = 60
+/** Interval between checks of the key's age, and thus between retries of a failed rotation. */
+const KEY_CHECK_SECONDS = 60
 
-/** Between two lines of the log about copies that knock, milliseconds. */
-const TOLD_EVERY_MS = 60_000
+/** Minimum interval between warnings about a copied data directory. */
+const COPY_WARNING_INTERVAL_MS = 60_000
 
-/** How long after its last lease a replica says that it is ready, milliseconds. */
+/** Returns how long a replica stays ready after its last lease, in milliseconds. */
 export function readyForMs(
   members: readonly Pick<MemberStatus, 'self' | 'heardMsAgo'>[],
   keepaliveMs: number,
@@ -54,39 +55,42 @@ export type PulseOptions = {
   readonly log: Logger
   readonly store: Store
   readonly control: Control
-  readonly census: Census
+  readonly census: PeerTotals
   readonly replica: Pick<ReplicaHandle, 'status' | 'propose' | 'removed' | 'unwelcome'>
-  /** Answers given since start, over all front ends. */
+  /** Returns the number of responses since startup, across all front ends. */
   readonly answers: () => number
   readonly drained: () => boolean
-  /** Announces that were refused for the address they came from, since start. */
+  /** Returns the number of announces rejected for their source address since startup. */
   readonly refusals: () => number
   readonly listFaults: () => Readonly<Record<string, string>>
 }
 
 export type Pulse = {
-  /** Answers a second, smoothed over some seconds, for people. */
+  /** Returns responses per second, smoothed over a few seconds for display. */
   rate(): number
-  /** Caught up once since the start, a lease within the last seconds, and nobody drains it. */
+  /** Ready if the replica held a lease recently and is neither draining nor removed. */
   ready(): Probe
   live(): Probe
   stop(): void
 }
 
-/** Between two lines about refused addresses, milliseconds. */
+/** Minimum interval between warnings about rejected addresses. */
 const REFUSALS_MS = 60_000
 
-/** Says that addresses are refused, as long as more come: nobody who is refused can tell the owner. */
-function refusalTeller({ refusals, log }: Pick<PulseOptions, 'refusals' | 'log'>): (nowMs: number) => void {
-  let told = { refused: 0, atMs: Number.NEGATIVE_INFINITY }
+/**
+ * Returns a function that periodically warns while announces are rejected for their address. The affected
+ * clients have no way to tell the operator.
+ */
+function rejectionWarner({ refusals, log }: Pick<PulseOptions, 'refusals' | 'log'>): (nowMs: number) => void {
+  let lastWarning = { refused: 0, atMs: Number.NEGATIVE_INFINITY }
   return (nowMs) => {
     const refused = refusals()
-    if (refused === told.refused || nowMs - told.atMs < REFUSALS_MS) return
+    if (refused === lastWarning.refused || nowMs - lastWarning.atMs < REFUSALS_MS) return
     log.warn(
-      { refused: refused - told.refused },
+      { refused: refused - lastWarning.refused },
       'announces are refused for the address they come from; the setting allow-private says whose peers are taken (skep ctl settings)',
     )
-    told = { refused, atMs: nowMs }
+    lastWarning = { refused, atMs: nowMs }
   }
 }
 
@@ -103,12 +107,12 @@ export function startPulse(options: PulseOptions): Pulse {
   let rate = 0
   let servedMs = Number.NEGATIVE_INFINITY
   let heardMs = monotonicMs()
-  let asking = false
-  let patienceMs = READY_FOR_MS
-  const tellOfCopies = copiesTeller(options.log)
-  const tellOfStrangers = strangersTeller(options.log)
+  let statusPending = false
+  let readyGraceMs = READY_FOR_MS
+  const warnOfCopies = copyWarner(options.log)
+  const warnOfRejectedPeers = rejectedReplicaWarner(options.log)
   let ticks = 0
-  const tellRefusals = refusalTeller(options)
+  const warnOfRejections = rejectionWarner(options)
 
   const tick = (): void => {
     const now = monotonicMs()
@@ -118,33 +122,33 @@ export function startPulse(options: PulseOptions): Pulse {
     rate += (answers / Math.max(elapsed, 0.001) - rate) * Math.min(1, elapsed / 5)
     if (control.mayAnswer(now)) {
       servedMs = now
-      // Settings come from the log, so they hold once it has been read.
+      // Settings come from the log, so they are valid only once it has been replayed.
       interval = nextInterval(interval, answers, elapsed, limits())
       control.setIntervalSeconds(Math.round(interval.seconds))
     }
     options.census.step()
-    tellRefusals(now)
-    if (!asking) {
-      asking = true
+    warnOfRejections(now)
+    if (!statusPending) {
+      statusPending = true
       replica.status().then(
         (status) => {
-          asking = false
+          statusPending = false
           heardMs = monotonicMs()
-          patienceMs = readyForMs(status.members, options.keepaliveMs)
-          tellOfCopies(status)
-          tellOfStrangers(status)
+          readyGraceMs = readyForMs(status.members, options.keepaliveMs)
+          warnOfCopies(status)
+          warnOfRejectedPeers(status)
           if (status.role !== 'leader') return
-          if (ticks++ % KEY_LOOK_SECONDS === 0) void renewKey(options)
-          if (status.raise.to > 0) void raiseLevel(options, status.level, status.raise.to)
+          if (ticks++ % KEY_CHECK_SECONDS === 0) void renewKey(options)
+          if (status.raise.to > 0) void raiseClusterVersion(options, status.level, status.raise.to)
         },
-        () => {}, // It has ended: `failed` says why.
+        () => {}, // The thread has exited; `failed` reports why.
       )
     }
   }
 
   const timer = setInterval(tick, SECOND_MS)
   const notes = (): string =>
-    [...Object.values(options.listFaults()).filter((fault) => fault !== ''), ...fullNote(store)].join('; ')
+    [...Object.values(options.listFaults()).filter((error) => error !== ''), ...fullNote(store)].join('; ')
   return {
     rate: () => rate,
     ready() {
@@ -153,7 +157,7 @@ export function startPulse(options: PulseOptions): Pulse {
       if (options.drained())
         return { ok: false, reason: 'it is being drained: it answers, and will be stopped' }
       if (replica.removed() !== '') return { ok: false, reason: replica.removed() }
-      if (now - servedMs < patienceMs) return { ok: true, reason: 'serving', note: notes() }
+      if (now - servedMs < readyGraceMs) return { ok: true, reason: 'serving', note: notes() }
       return { ok: false, reason: replica.unwelcome() || waitsFor(servedMs) }
     },
     live() {
@@ -166,20 +170,20 @@ export function startPulse(options: PulseOptions): Pulse {
   }
 }
 
-/** Says in the log that somebody runs a copy of a member's data folder, while it knocks, now and then. */
-function copiesTeller(log: Logger): (status: ReplicaStatus) => void {
+/** Returns a function that periodically warns while a copy of a member's data directory tries to connect. */
+function copyWarner(log: Logger): (status: ReplicaStatus) => void {
   let copies = 0
-  let toldMs = Number.NEGATIVE_INFINITY
+  let lastWarningMs = Number.NEGATIVE_INFINITY
   return ({ refusedLives, refusedLife }) => {
     if (refusedLives <= copies) return
     copies = refusedLives
-    if (monotonicMs() < toldMs + TOLD_EVERY_MS) return
-    toldMs = monotonicMs()
+    if (monotonicMs() < lastWarningMs + COPY_WARNING_INTERVAL_MS) return
+    lastWarningMs = monotonicMs()
     log.warn(`not let in: ${refusedLife}`)
   }
 }
 
-/** Has the key of the connection IDs in use been in use for a day of cluster time? */
+/** True if the current connection ID key has been in use for a day of cluster time. */
 export const idKeyIsOld = (store: Store): boolean =>
   store.timeMs - store.control[C_ID_KEYS + 4]! * WINDOW_MS >= ID_KEY_MS
 
@@ -192,15 +196,15 @@ async function renewKey({ store, replica, log }: Proposing): Promise<void> {
   if (outcome === 'committed') log.info('connection-ID key renewed')
 }
 
-/** Proposed again at the next tick as long as it is due. */
-async function raiseLevel({ replica, log }: Proposing, from: number, to: number): Promise<void> {
+/** Proposes the next cluster version. It is retried on each tick while the upgrade is due. */
+async function raiseClusterVersion({ replica, log }: Proposing, from: number, to: number): Promise<void> {
   const [a, b, c, d] = new Int32Array(new Uint8Array(randomBytes(16)).buffer) as unknown as HashKey
-  const outcome = await replica.propose(levelEntry(to, [a, b, c, d])).catch(() => 'unknown')
+  const outcome = await replica.propose(clusterVersionEntry(to, [a, b, c, d])).catch(() => 'unknown')
   if (outcome === 'committed')
     log.info({ from, to }, `the cluster works at level ${to} from now on: older versions cannot come back`)
 }
 
-/** What a balancer need not act on and a person should know. */
+/** Returns a note for the readiness response if the table is nearly full. It does not affect readiness. */
 const fullNote = (store: Store): string[] =>
   store.nearlyFull
     ? [

@@ -1,20 +1,19 @@
-// Connections between replicas that were not let in, as sentences that say what to do about them.
-// Refuses: to decide anything, and to tell of a stranger again and again.
+// Formats and logs warnings about rejected replica-to-replica connections, with suggested fixes.
 
 import type { Logger } from '@skep/cli/log.ts'
 import type { RefusedDial } from '../replica/transport/transport.ts'
 import type { ReplicaStatus } from '../replica-thread/messages.ts'
 import { monotonicMs } from '../threads/state.ts'
 
-/** A connection that was refused is worth a warning for so long, milliseconds. */
-const WORTH_MS = 60_000
-/** Between two lines of the log about strangers with another key, milliseconds. */
-const TOLD_EVERY_MS = 60_000
+/** How long a rejected connection is reported in warnings. */
+const WARNING_TTL_MS = 60_000
+/** Minimum interval between log lines about rejected replicas. */
+const LOG_INTERVAL_MS = 60_000
 
-/** Of those that were refused lately. */
+/** Returns a warning for each recently rejected connection. */
 export const refusedTexts = ({ refusedDials, networkKey }: ReplicaStatus): string[] =>
   refusedDials
-    .filter(({ atMs }) => monotonicMs() - atMs < WORTH_MS)
+    .filter(({ atMs }) => monotonicMs() - atMs < WARNING_TTL_MS)
     .map((dial) => refusedText(dial, networkKey))
 
 const refusedText = (dial: RefusedDial, own: string): string => {
@@ -36,20 +35,23 @@ const times = ({ count, sinceMs }: RefusedDial): string => {
   return `${count} times in ${seconds < 120 ? `${seconds} s` : `${Math.round(seconds / 60)} min`}`
 }
 
-/** Says in the log, once for each and now and then, who has another network key, or no good certificate. */
-export function strangersTeller(log: Logger): (status: ReplicaStatus) => void {
-  const told = new Set<string>()
-  let toldMs = Number.NEGATIVE_INFINITY
+/**
+ * Returns a function that logs each replica with a wrong network key or an invalid certificate once, with
+ * rate limiting.
+ */
+export function rejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => void {
+  const logged = new Set<string>()
+  let loggedMs = Number.NEGATIVE_INFINITY
   return ({ refusedDials, networkKey }) => {
     const known = refusedDials
       .filter((dial) => dial.wrongKey || dial.certificate)
       .map((dial) => ({ dial, who: whoIs(dial) }))
-    // Forgotten there, forgotten here.
-    for (const who of told) if (!known.some((k) => k.who === who)) told.delete(who)
-    const next = known.find(({ who }) => !told.has(who))
-    if (next === undefined || monotonicMs() < toldMs + TOLD_EVERY_MS) return
-    toldMs = monotonicMs()
-    told.add(next.who)
+    // Forget replicas that the transport no longer lists.
+    for (const who of logged) if (!known.some((k) => k.who === who)) logged.delete(who)
+    const next = known.find(({ who }) => !logged.has(who))
+    if (next === undefined || monotonicMs() < loggedMs + LOG_INTERVAL_MS) return
+    loggedMs = monotonicMs()
+    logged.add(next.who)
     log.warn(refusedText(next.dial, networkKey))
   }
 }

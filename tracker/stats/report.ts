@@ -1,31 +1,31 @@
-// All that a replica says of itself, put together once: pages and probes for HTTP, Status for the control
-// API. Refuses: computing any of it (stats.ts, metrics.ts, pulse.ts do).
+// Connects a replica's statistics, metrics and probes (stats.ts, metrics.ts, pulse.ts) to the HTTP front end
+// and to the control API's Status call.
 
 import type { Logger } from '@skep/cli/log.ts'
 import type { TrackerConfig } from '../config/shape.ts'
 import type { StatusMessage } from '../control/cluster.ts'
 import type { Probe } from '../http/health.ts'
-import type { Saves } from '../opening/saves.ts'
+import type { PeriodicBackups } from '../opening/saves.ts'
 import type { ReplicaHandle } from '../replica-thread/handle.ts'
 import type { Store } from '../swarm/store.ts'
 import type { Control } from '../threads/state.ts'
-import { censusOf } from './census.ts'
+import { createPeerTotals } from './census.ts'
 import { type CertificateFigures, createMetrics } from './metrics.ts'
 import { startPulse } from './pulse.ts'
 import {
-  answersOf,
   metricSourcesOf,
   refusalsOf,
+  responseCountOf,
   type StatsSources,
   statsOf,
   statusMessageOf,
 } from './stats.ts'
 
-/** Where announces are taken. */
+/** The ports and addresses on which announces are accepted. */
 type Ports = { readonly udpPort: number; readonly httpPort: number; readonly hosts: string[] }
 type HttpPart = {
   counters(): Record<string, number>
-  /** Who floods it, for people. */
+  /** Returns warnings about clients that flood the HTTP front end. */
   warnings(): readonly string[]
   readonly port: number
   webCounters(): Readonly<Record<string, number>>
@@ -40,23 +40,23 @@ export type ReportOptions = {
   readonly control: Control
   readonly replica: ReplicaHandle
   readonly udp: Counts
-  /** Networks that flood, in a sentence: for the admin alone. */
+  /** Returns warnings about flooding networks. They are shown only in the authenticated status. */
   readonly floods: () => string[]
-  /** Of the control API's port. */
+  /** Returns the control API server's counters. */
   readonly controlApi: Counts
-  /** Those in force, by what they are for. */
+  /** Returns the active certificates by use. */
   readonly certificates: () => Readonly<Record<string, CertificateFigures>>
   readonly log: Logger
   readonly warnings: readonly string[]
-  /** Somebody asked that this replica be drained. */
+  /** True if the replica is draining. */
   readonly drained: () => boolean
-  /** Why a list's file is not in force, by list; '' where it is. */
+  /** Returns each list file's load error by list, or '' if it loaded. */
   readonly listFaults: () => Readonly<Record<string, string>>
-  readonly saves: Pick<Saves, 'figures' | 'fault'>
+  readonly saves: Pick<PeriodicBackups, 'figures' | 'fault'>
 }
 
 export type Report = {
-  /** What the HTTP front end shows. */
+  /** Handlers for the HTTP front end's status endpoints. */
   readonly pages: {
     readonly stats: () => Promise<object>
     readonly metricsText: () => Promise<string>
@@ -66,7 +66,7 @@ export type Report = {
   }
   readonly status: () => Promise<StatusMessage>
   readonly live: () => Probe
-  /** The front ends start later than what tells of them. */
+  /** Registers the HTTP front end, which starts after the report is created. */
   countHttp(http: HttpPart, udpPort: number): void
   stop(): void
 }
@@ -78,13 +78,13 @@ export function startReport(options: ReportOptions): Report {
   let httpWarnings = (): readonly string[] => []
   let ports: Ports = { udpPort: 0, httpPort: 0, hosts: [] }
   const counts = { udp, http: () => httpCounts(), web: () => webCounts() }
-  const census = censusOf(store)
+  const census = createPeerTotals(store)
   const pulse = startPulse({
     ...config,
     ...options,
     census,
     refusals: () => refusalsOf(counts),
-    answers: () => answersOf(counts),
+    answers: () => responseCountOf(counts),
   })
   const { status } = options.replica
   const sources: StatsSources = {

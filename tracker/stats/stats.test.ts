@@ -1,4 +1,4 @@
-// What a replica says of itself: counts of a real table, warnings at the right moment.
+// Tests readiness timing, peer counts, startup warnings and the age of the connection ID key.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -6,21 +6,21 @@ import { layer, type Source } from '@skep/cli/layers.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/shape.ts'
 import { TABLE } from '../config/table.ts'
-import { birthWarnings, udpWarnings } from '../opening/parts.ts'
+import { bootstrapWarnings, udpWarnings } from '../opening/parts.ts'
 import { Apply, MAX_STEP_MS } from '../swarm/apply.ts'
 import { PUT, SEEDER } from '../swarm/change.ts'
-import { batchEntry, birthEntry, idKeyEntry } from '../swarm/entry.ts'
+import { batchEntry, bootstrapEntry, idKeyEntry } from '../swarm/entry.ts'
 import { allocate, limitsFor } from '../swarm/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/settings.ts'
 import { Store } from '../swarm/store.ts'
-import { censusOf } from './census.ts'
+import { createPeerTotals } from './census.ts'
 import { ID_KEY_MS, idKeyIsOld, readyForMs } from './pulse.ts'
 
 function world() {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
   const log = new Apply(store, { part() {}, batch() {} })
-  const birth = {
+  const bootstrap = {
     clusterId: 'c'.repeat(32),
     hashSeed: 5,
     idKey: [1, 2] as const,
@@ -28,7 +28,7 @@ function world() {
     settings: DEFAULT_SETTINGS,
     level: 1,
   }
-  log.apply(birthEntry(birth))
+  log.apply(bootstrapEntry(bootstrap))
   return { store, log }
 }
 
@@ -40,7 +40,7 @@ const config = (
   return layered
 }
 
-test('an election does not empty a Service, but who is cut off leaves it soon', () => {
+test('a replica stays ready through an election, but becomes unready sooner when partitioned', () => {
   const self = { self: true, heardMsAgo: null }
   const heard = (...ago: (number | null)[]) => [
     self,
@@ -52,7 +52,7 @@ test('an election does not empty a Service, but who is cut off leaves it soon', 
   assert.equal(readyForMs([self], 1000), 10_000, 'alone')
 })
 
-test('the census counts seeders and leechers of all torrents', () => {
+test('the table scan counts the seeders and leechers of all torrents', () => {
   const { store, log } = world()
   for (let torrent = 0; torrent < 300; torrent++)
     for (let peer = 0; peer < 3; peer++) {
@@ -63,39 +63,42 @@ test('the census counts seeders and leechers of all torrents', () => {
       log.table.put(words, 0)
     }
   assert.equal(store.torrentCount, 300)
-  const census = censusOf(store)
+  const census = createPeerTotals(store)
   census.step()
   assert.deepEqual([census.seeders, census.leechers], [300, 600])
 })
 
-test('an option that the log overrules is told, a default is not', () => {
+test('warns when the log overrides an explicit option, but not a default', () => {
   const { store } = world()
-  const told = (environment: Record<string, string>) => {
+  const warningsFor = (environment: Record<string, string>) => {
     const given = config(environment)
-    return birthWarnings(given.config, given.sources, store)
+    return bootstrapWarnings(given.config, given.sources, store)
   }
-  assert.deepEqual(told({}), [])
-  assert.match(told({ SKEP_INTERVAL: '20m' })[0]!, /--interval says 1200, the cluster's log 1800/)
-  assert.match(told({ SKEP_PEER_DETAILS: 'on' })[0]!, /--peer-details/)
+  assert.deepEqual(warningsFor({}), [])
+  assert.match(warningsFor({ SKEP_INTERVAL: '20m' })[0]!, /--interval says 1200, the cluster's log 1800/)
+  assert.match(warningsFor({ SKEP_PEER_DETAILS: 'on' })[0]!, /--peer-details/)
 })
 
-test('a small receive buffer is told with its fix', () => {
-  const { config: asked } = config()
+test('a small receive buffer produces a warning with a fix', () => {
+  const { config: defaults } = config()
   const udp = {
     xdp: { queues: 0, faults: [] },
-    receiveBufferBytes: [asked.udpReceiveBufferBytes],
-    ports: { proxiedUdp: asked.proxiedUdpPort },
+    receiveBufferBytes: [defaults.udpReceiveBufferBytes],
+    ports: { proxiedUdp: defaults.proxiedUdpPort },
   }
-  assert.deepEqual(udpWarnings(asked, udp), [])
-  assert.match(udpWarnings(asked, { ...udp, receiveBufferBytes: [212_992] })[0]!, /208KiB.*rmem_max=16777216/)
+  assert.deepEqual(udpWarnings(defaults, udp), [])
   assert.match(
-    udpWarnings(asked, { ...udp, ports: { proxiedUdp: 0 } })[0]!,
+    udpWarnings(defaults, { ...udp, receiveBufferBytes: [212_992] })[0]!,
+    /208KiB.*rmem_max=16777216/,
+  )
+  assert.match(
+    udpWarnings(defaults, { ...udp, ports: { proxiedUdp: 0 } })[0]!,
     /port 5557, .* is taken.*--proxied-udp-port/,
   )
-  assert.equal(OPTIONS.udpReceiveBufferBytes.default, asked.udpReceiveBufferBytes)
+  assert.equal(OPTIONS.udpReceiveBufferBytes.default, defaults.udpReceiveBufferBytes)
 })
 
-test('the connection-ID key is old after a day of cluster time, and young once renewed', () => {
+test('the connection ID key expires after a day of cluster time, and renewal resets its age', () => {
   const { store, log } = world()
   assert.equal(idKeyIsOld(store), false)
   for (let ms = 0; ms <= ID_KEY_MS; ms += MAX_STEP_MS) log.apply(batchEntry(ms, []))

@@ -1,5 +1,6 @@
-// What a replica says of itself, from its thread's status, its table and its counters: /stats, the control
-// API, /metrics. Refuses: naming clients or torrents, but for networks that flood, to the admin.
+// Builds /stats, the control API's Status and the metric sources from the replica thread's status, the swarm
+// table and the counters. No client or torrent is identified, except for flooding networks in the
+// authenticated status.
 
 import { statfs } from 'node:fs/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
@@ -12,13 +13,13 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { StatusMessage } from '../control/cluster.ts'
 import { settingsMessage } from '../control/settings.ts'
-import type { Saves } from '../opening/saves.ts'
+import type { PeriodicBackups } from '../opening/saves.ts'
 import type { TransferStatus } from '../replica/transfer/transfer.ts'
 import type { MemberStatus, ReplicaStatus } from '../replica-thread/messages.ts'
 import { PAGE } from '../swarm/layout.ts'
 import { BUFFER_NAMES, type Store } from '../swarm/store.ts'
 import { type Control, monotonicMs, SERVING, STARTING, STOPPING } from '../threads/state.ts'
-import type { Census } from './census.ts'
+import type { PeerTotals } from './census.ts'
 import type { CertificateFigures, MetricSources, ReplicaFigures, TableFigures } from './metrics.ts'
 import { refusedTexts } from './refused.ts'
 
@@ -28,30 +29,30 @@ export type StatsSources = {
   readonly dataDir: string
   readonly store: Store
   readonly control: Control
-  readonly census: Census
+  readonly census: PeerTotals
   readonly status: () => Promise<ReplicaStatus>
   readonly udp: () => Readonly<Record<string, number>>
   readonly http: () => Readonly<Record<string, number>>
-  /** Of browsers. */
+  /** Returns the WebSocket front end's counters. */
   readonly web: () => Readonly<Record<string, number>>
   readonly controlApi: () => Readonly<Record<string, number>>
-  /** Those in force, by what they are for. */
+  /** Returns the active certificates by use. */
   readonly certificates: () => Readonly<Record<string, CertificateFigures>>
-  /** As GET /readyz says. */
+  /** Returns the result of the readiness probe. */
   readonly ready: () => { readonly ok: boolean; readonly reason: string }
-  /** Answers a second, smoothed. */
+  /** Returns smoothed responses per second. */
   readonly rate: () => number
   readonly warnings: readonly string[]
-  /** Why a list's file is not in force, by list; '' where it is. */
+  /** Returns each list file's load error by list, or '' if it loaded. */
   readonly listFaults: () => Readonly<Record<string, string>>
-  /** Of `--save-to`. */
-  readonly saves: Pick<Saves, 'figures' | 'fault'>
-  /** Networks that flood, in a sentence: in status, which needs the token, and nowhere else. */
+  /** State of the periodic backups (`--save-to`). */
+  readonly saves: Pick<PeriodicBackups, 'figures' | 'fault'>
+  /** Returns warnings about flooding networks. They appear only in Status, which requires a token. */
   readonly floods: () => string[]
 }
 
-/** Answers given since start, over all front ends. */
-export const answersOf = (sources: Counted): number =>
+/** Returns the number of responses since startup, across all front ends. */
+export const responseCountOf = (sources: Counted): number =>
   (sources.udp().answered ?? 0) + (sources.http().answered ?? 0) + (sources.web().answered ?? 0)
 
 type Counted = Pick<StatsSources, 'udp' | 'http' | 'web'>
@@ -59,17 +60,15 @@ type Counted = Pick<StatsSources, 'udp' | 'http' | 'web'>
 const announcesOf = (sources: Counted): number =>
   (sources.udp().announces ?? 0) + (sources.http().announces ?? 0) + (sources.web().announces ?? 0)
 
-/**
- * Announces from addresses that no peer on the Internet has: private, loopback, link-local, not to be routed.
- */
+/** Returns the number of announces from non-public addresses: private, loopback, link-local or unroutable. */
 const privateOf = (sources: Counted): number =>
   (sources.udp().privateAnnounces ?? 0) + (sources.http().privateAnnounces ?? 0)
 
-/** Announces that were refused for the address they came from. */
+/** Returns the number of announces rejected for their source address. */
 export const refusalsOf = (sources: Counted): number =>
   (sources.udp().refusedAddress ?? 0) + (sources.http().refusedAddress ?? 0)
 
-/** The JSON of /stats. */
+/** Returns the JSON body of /stats. */
 export async function statsOf(sources: StatsSources): Promise<object> {
   const { store, control, census } = sources
   const status = await sources.status()
@@ -83,14 +82,14 @@ export async function statsOf(sources: StatsSources): Promise<object> {
     role: status.role,
     term: status.term,
     members: status.members.length,
-    leader: calledText(status, status.leader),
+    leader: memberLabel(status, status.leader),
     serving: status.serving,
     torrents: table.torrents,
     peers: table.peers4 + table.peers6 + table.peersWeb,
     browsers: table.peersWeb,
     seeders: census.seeders,
     leechers: census.leechers,
-    answers: answersOf(sources),
+    answers: responseCountOf(sources),
     answersPerSecond: Math.round(sources.rate() * 10) / 10,
     intervalSeconds: control.intervalSeconds,
     tickets: store.settings.tickets,
@@ -118,8 +117,8 @@ export async function statsOf(sources: StatsSources): Promise<object> {
 const numberOf = ({ members }: ReplicaStatus, id: number): number =>
   members.find((m) => m.id === id)?.number ?? 0
 
-/** `r1 (ID 2)`; '' for nobody. */
-const calledText = ({ members }: ReplicaStatus, id: number): string =>
+/** Formats a member as `r1 (ID 2)`, or returns '' if there is no such member. */
+const memberLabel = ({ members }: ReplicaStatus, id: number): string =>
   members
     .filter((m) => m.id === id)
     .map((m) => `${m.name} (ID ${m.number})`)
@@ -132,7 +131,7 @@ const ROLES = {
   leader: Role.LEADER,
 }
 
-/** The control API's Status. */
+/** Returns the control API's Status response. */
 export async function statusMessageOf(sources: StatsSources): Promise<StatusMessage> {
   const { store, control } = sources
   const status = await sources.status()
@@ -192,7 +191,7 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       freeBytes: disk === null ? 0n : BigInt(disk.bavail) * BigInt(disk.bsize),
     },
     load: {
-      ...{ answers: BigInt(answersOf(sources)), answersPerSecond: sources.rate() },
+      ...{ answers: BigInt(responseCountOf(sources)), answersPerSecond: sources.rate() },
       intervalSeconds: control.intervalSeconds,
       announces: BigInt(announcesOf(sources)),
       announcesPrivate: BigInt(privateOf(sources)),
@@ -286,7 +285,7 @@ const replicaFiguresOf = (status: ReplicaStatus): ReplicaFigures => ({
 function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   const warnings = [
     ...sources.warnings,
-    ...[...Object.values(sources.listFaults()), sources.saves.fault()].filter((fault) => fault !== ''),
+    ...[...Object.values(sources.listFaults()), sources.saves.fault()].filter((error) => error !== ''),
   ]
   const table = tableOf(sources.store)
   if (status.diskFull) warnings.push('the disk is full: changes are refused until there is room')
@@ -308,14 +307,14 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
     warnings.push('--consistency relaxed: what was answered may be lost with a replica')
   if (status.unclean)
     warnings.push('the machine went down with --fsync interval: the last changes may be missing')
-  for (const [what, used, room] of [
+  for (const [what, used, capacity] of [
     ['torrents', table.torrents, table.torrentsCapacity],
     ['IPv4 peers', table.peers4, table.peers4Capacity],
     ['IPv6 peers and browsers', table.peers6 + table.peersWeb, table.peers6Capacity],
   ] as const)
-    if (used > room * 0.95)
+    if (used > capacity * 0.95)
       warnings.push(
-        `the table is nearly full of ${what}: ${used} of ${room}; a cluster with more --memory is needed`,
+        `the table is nearly full of ${what}: ${used} of ${capacity}; a cluster with more --memory is needed`,
       )
   return warnings
 }

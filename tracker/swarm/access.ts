@@ -1,6 +1,7 @@
-// Allow and deny lists of info_hashes, both at once, replicated. An open-addressing table of 6 words an entry
-// (info_hash, flags) under one sequence number. A denied hash is refused; while the allow list is on, so is
-// every hash that is not on it. Refuses: to read files; that is access/file.ts.
+// The replicated allow and deny lists of info_hashes. Both share one open-addressing hash table with 6 words
+// per entry (info_hash and flags), guarded by a seqlock. A denied info_hash is always rejected. While the
+// allow list is active, any info_hash that is not on it is rejected too. access/file.ts loads the lists from
+// files.
 
 import { accessSlots, C_ACCESS } from './layout.ts'
 import { bufferNumber, type Store } from './store.ts'
@@ -8,11 +9,15 @@ import { bufferNumber, type Store } from './store.ts'
 export const ALLOW = 1
 export const DENY = 2
 export type AccessList = typeof ALLOW | typeof DENY
-/** Flag of an entry that is in no list any more: it keeps its slot until the table is laid anew. */
+/**
+ * Marks a slot as occupied. An entry that was removed from both lists keeps its slot until the table is
+ * rebuilt.
+ */
 const USED = 4
 
 /**
- * Words at C_ACCESS: sequence; lists that are on (bits); entries of allow, of deny; revisions; slots taken.
+ * Control words at C_ACCESS: the seqlock sequence, the bit mask of active lists, the entry counts (allow,
+ * deny), the revisions (allow, deny), and the number of occupied slots.
  */
 const SEQUENCE = C_ACCESS
 const ACTIVE = C_ACCESS + 1
@@ -20,15 +25,17 @@ const ENTRIES = C_ACCESS + 1 // + list
 const REVISION = C_ACCESS + 3 // + list
 const TAKEN = C_ACCESS + 6
 const WORDS = 6
-/** Looks at lists that are being changed: far longer than a change of the longest takes. */
-const TRIES = 1 << 24
+/**
+ * Maximum number of read attempts during a concurrent change. It far outlasts a change of the largest list.
+ */
+const MAX_READ_TRIES = 1 << 24
 
 export type AccessOperation = 'replace' | 'add' | 'remove' | 'off'
 
-/** May the info_hash at words[at] be tracked? */
+/** True if the lists allow the info_hash at words[at]. */
 export function allowed(store: Store, words: Int32Array, at: number): boolean {
   if (store.control[ACTIVE] === 0) return true
-  for (let tries = 0; tries < TRIES; tries++) {
+  for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
     const sequence = Atomics.load(store.control, SEQUENCE)
     if ((sequence & 1) === 1) continue
     const i = find(store, words, at)
@@ -37,10 +44,10 @@ export function allowed(store: Store, words: Int32Array, at: number): boolean {
     if ((flags & DENY) !== 0) return false
     return (store.control[ACTIVE]! & ALLOW) === 0 || (flags & ALLOW) !== 0
   }
-  return true // a list is being replaced for longer than we look: apply decides again
+  return true // The change outlasted our retries. The state machine checks again.
 }
 
-/** Is there an allow list in force, and the info_hash at words[at] on it? */
+/** True if the allow list is active and permits the info_hash at words[at]. */
 export const onAllowList = (store: Store, words: Int32Array, at: number): boolean =>
   (store.control[ACTIVE]! & ALLOW) !== 0 && allowed(store, words, at)
 
@@ -51,7 +58,7 @@ export const accessState = (store: Store, list: AccessList) => ({
 })
 
 /**
- * Every info_hash on a list, as 20-byte views of one array. Call on the replica thread or expect a mixture.
+ * Returns copies of all 20-byte info_hashes on a list. The result is consistent only on the replica thread.
  */
 export function accessEntries(store: Store, list: AccessList): Uint8Array[] {
   const out: Uint8Array[] = []
@@ -62,9 +69,9 @@ export function accessEntries(store: Store, list: AccessList): Uint8Array[] {
 }
 
 /**
- * Replica thread: changes one list. `hashes` holds five words an info_hash. A revision that is not newer than
- * the list's is ignored (revision 0: next). Returns false when ignored or when the table would be over its
- * limit.
+ * Changes one list. Call on the replica thread. `hashes` holds five words per info_hash. Revision 0 means the
+ * next revision. Returns false without a change if `revision` is not newer than the list's, or if the table
+ * would exceed its limit.
  */
 export function changeAccess(
   store: Store,
@@ -101,27 +108,30 @@ function entriesAfter(store: Store, list: AccessList, operation: AccessOperation
   return operation === 'replace' || operation === 'off' ? other : other + store.control[ENTRIES + list]!
 }
 
-/** Lays the table anew, because info_hashes hash otherwise now, and puts that in force with `meanwhile`. */
-export function relayAccess(store: Store, meanwhile: () => void): void {
+/**
+ * Rebuilds the table after the hash function has changed. `meanwhile` runs inside the same seqlock section
+ * and activates the new function.
+ */
+export function rehashAccessTable(store: Store, meanwhile: () => void): void {
   Atomics.add(store.control, SEQUENCE, 1)
   if (store.control[TAKEN] !== 0) rebuild(store, 0)
   meanwhile()
   Atomics.add(store.control, SEQUENCE, 1)
 }
 
-/** Lays the table anew without one list's flags (0: keep both) and without entries that are in none. */
+/** Rebuilds the table, dropping the list `without` (0 keeps both) and all entries that are on no list. */
 function rebuild(store: Store, without: number): void {
   const kept: number[] = []
   for (let i = 0; i < store.access.length; i += WORDS) {
     const flags = store.access[i + 5]! & (ALLOW | DENY) & ~without
     if (flags !== 0) kept.push(...store.access.subarray(i, i + 5), flags)
   }
-  guard(store, 0, store.access.length)
+  copyOnWrite(store, 0, store.access.length)
   store.access.fill(0)
   store.control[TAKEN] = 0
   if (without !== 0) store.control[ENTRIES + without] = 0
   for (let i = 0; i < kept.length; i += WORDS) {
-    const at = place(store, kept, i)
+    const at = insertEntry(store, kept, i)
     store.access[at + 5] = kept[i + 5]! | USED
   }
 }
@@ -130,22 +140,22 @@ function setFlag(store: Store, list: AccessList, hashes: Int32Array, at: number,
   let i = find(store, hashes, at)
   if (i < 0) {
     if (!on) return
-    i = place(store, hashes, at)
+    i = insertEntry(store, hashes, at)
   }
   const flags = store.access[i + 5]!
   if (((flags & list) !== 0) === on) return
-  guard(store, i, WORDS)
+  copyOnWrite(store, i, WORDS)
   store.access[i + 5] = (on ? flags | list : flags & ~list) | USED
   store.control[ENTRIES + list]! += on ? 1 : -1
 }
 
-/** A new entry without flags; returns its offset. */
-function place(store: Store, hash: ArrayLike<number>, at: number): number {
+/** Inserts an entry without flags and returns its offset. */
+function insertEntry(store: Store, hash: ArrayLike<number>, at: number): number {
   const slots = accessSlots(store.buffers.limits.access)
   const words = Int32Array.from({ length: 5 }, (_, j) => hash[at + j]!)
   let slot = store.hashOf(words, 0) & (slots - 1)
   while (store.access[slot * WORDS + 5] !== 0) slot = (slot + 1) & (slots - 1)
-  guard(store, slot * WORDS, WORDS)
+  copyOnWrite(store, slot * WORDS, WORDS)
   store.access.set(words, slot * WORDS)
   store.control[TAKEN]!++
   return slot * WORDS
@@ -164,6 +174,6 @@ function find(store: Store, words: Int32Array, at: number): number {
   return -1
 }
 
-function guard(store: Store, from: number, count: number): void {
+function copyOnWrite(store: Store, from: number, count: number): void {
   if (store.cow.active) store.cow.before(bufferNumber('access'), from * 4, (from + count) * 4)
 }

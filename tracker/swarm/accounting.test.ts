@@ -1,44 +1,44 @@
-// What comes by a ticket, held against clients that know what they have sent: whatever they repeat, say late,
-// or say by two addresses or of two info_hashes, and whoever goes on with the log in between.
+// Tests per-passkey traffic accounting against simulated clients that know their true totals. Covers repeated
+// and delayed announces, dual-stack clients, hybrid torrents, and snapshots or restores in between.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/random.ts'
 import { Apply } from './apply.ts'
-import { DETAILS, IPV6, LEAVE, PUT, STARTED, TICKETED, WORD_DETAILS, WORD_TICKET } from './change.ts'
+import { DETAILS, HAS_PASSKEY, IPV6, LEAVE, PUT, STARTED, WORD_DETAILS, WORD_PASSKEY } from './change.ts'
 import { addEntry, revokeEntry } from './credential-entry.ts'
 import { credentialNamed } from './credentials.ts'
-import { BatchWriter, batchEntry, birthEntry, settingsEntry } from './entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from './entry.ts'
 import { accountHeads, allocate, type Limits } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { digest, Restorer, takeSnapshot } from './snapshot.ts'
-import { laidAnew, tableOf } from './snapshot-keys.ts'
+import { rehashTable, tableOf } from './snapshot-keys.ts'
 import { Store } from './store.ts'
 
 const LIMITS: Limits = {
   ...{ torrents: 256, extensions: 256, pages4: 64, pages6: 64, pagesTags: 64, directoryWords: 4096 },
   ...{ access: 16, details: true },
 }
-const NOTHING = { part() {}, batch() {} }
-const TICKETS = ['anna', 'ben']
+const NO_EVENTS = { part() {}, batch() {} }
+const PASSKEYS = ['anna', 'ben']
 const RUNS = 12
 const STEPS = 120
 
-type Said = { readonly down: number; readonly up: number; readonly left: number }
+type Report = { readonly down: number; readonly up: number; readonly left: number }
 
-/** A torrent that a client has: one or, if it is hybrid, two info_hashes. */
+/** One client in one torrent. A hybrid torrent has two info_hashes. */
 type Client = {
   readonly ticket: string
   readonly number: number
   readonly hashes: readonly number[]
   peerId: number
-  /** All that it said since it began; the last is the truth. Empty: it has not begun. */
-  said: Said[]
+  /** Every report since the client started; the last one is current. Empty if it has not started. */
+  said: Report[]
 }
 
 class World {
   store = new Store(allocate(LIMITS, true))
-  private apply = new Apply(this.store, NOTHING)
+  private apply = new Apply(this.store, NO_EVENTS)
   private readonly numbers = new Map<string, number>()
   private batch = 0
   private timeMs = 0
@@ -47,11 +47,11 @@ class World {
     const settings = { ...DEFAULT_SETTINGS, tickets: 'optional' as const }
     const secret = { hashSeed: 1, hashKey: [1, 2, 3, 4] as const, idKey: [1, 2] as const }
     this.apply.apply(
-      birthEntry({ clusterId: 'ab'.repeat(16), ...secret, limits: LIMITS, settings, level: 4 }),
+      bootstrapEntry({ clusterId: 'ab'.repeat(16), ...secret, limits: LIMITS, settings, level: 4 }),
     )
-    for (const name of TICKETS) {
+    for (const name of PASSKEYS) {
       const spare = new Uint8Array(64).fill(1)
-      // Accounts of tickets for so many clients are chained otherwise.
+      // Accounts of passkeys with a peer limit are chained differently, so cover both kinds.
       const peersMost = name === 'ben' ? 100 : 0
       this.apply.apply(addEntry({ kind: 'ticket', name, peersMost, madeSeconds: 0, mark: 0, spare }))
       this.numbers.set(name, credentialNamed(this.store, 'ticket', name)!.number)
@@ -62,22 +62,22 @@ class World {
     this.timeMs += ms
   }
 
-  say(client: Client, said: Said, hash: number, flags: number, kind = PUT): void {
+  say(client: Client, said: Report, hash: number, flags: number, kind = PUT): void {
     this.apply.apply(batchEntry(this.timeMs, [this.heard(7, ++this.batch, client, said, hash, flags, kind)]))
   }
 
-  /** What a member proposes that hears this. */
+  /** Returns the batch that a member proposes when it receives this announce. */
   heard(
     member: number,
     batch: number,
     client: Client,
-    said: Said,
+    said: Report,
     hash: number,
     flags: number,
     kind = PUT,
   ): Uint8Array {
     const words = new Int32Array(24)
-    words[0] = kind | flags | TICKETED | DETAILS | (client.number << 16)
+    words[0] = kind | flags | HAS_PASSKEY | DETAILS | (client.number << 16)
     words.fill(0x01010100 + client.number, 1, 5)
     words.fill(hash, 5, 10)
     words.fill(client.peerId, WORD_DETAILS, WORD_DETAILS + 5)
@@ -85,14 +85,14 @@ class World {
     ;[said.down, said.left, said.up].forEach((n, i) => {
       view.setBigUint64((WORD_DETAILS + 6 + 2 * i) * 4, BigInt(n))
     })
-    words[WORD_TICKET] = this.numbers.get(client.ticket)!
+    words[WORD_PASSKEY] = this.numbers.get(client.ticket)!
     const writer = new BatchWriter(4096)
     writer.begin(member, 1, batch)
     writer.addChanges(0, { words, at: () => 0 }, 0, 1)
     return writer.bytes()
   }
 
-  /** Cluster time passes, and nothing is said. */
+  /** Advances cluster time without announces. */
   wait(seconds: number): void {
     for (let i = 0; i < seconds; i++) {
       this.timeMs += 1000
@@ -104,7 +104,7 @@ class World {
     this.apply.apply(entry)
   }
 
-  /** Another member goes on from a snapshot. */
+  /** Continues on another member that restores a snapshot. */
   handOver(): void {
     const next = new Store(allocate(LIMITS, true))
     const restorer = new Restorer(next)
@@ -112,37 +112,37 @@ class World {
     restorer.finish()
     assert.equal(digest(next), digest(this.store))
     this.store = next
-    this.apply = new Apply(next, NOTHING)
+    this.apply = new Apply(next, NO_EVENTS)
   }
 
-  /** Another cluster begins with a saved file. */
+  /** Continues in a new cluster that is restored from a backup. */
   async beginAnew(random: Random): Promise<void> {
     const chunks = Array.from(takeSnapshot(this.store).chunks(), (chunk) => chunk.slice())
     async function* each(): AsyncGenerator<Uint8Array> {
       yield* chunks
     }
     const key = [random.word() | 0, random.word() | 0, 3, 4]
-    this.store = laidAnew(await tableOf(each()), { level: 4, seed: 0, key })
-    this.apply = new Apply(this.store, NOTHING)
+    this.store = rehashTable(await tableOf(each()), { level: 4, seed: 0, key })
+    this.apply = new Apply(this.store, NO_EVENTS)
   }
 }
 
 function drawClients(random: Random): Client[] {
   return Array.from({ length: 8 }, (_, number) => ({
-    ticket: random.pick(TICKETS),
+    ticket: random.pick(PASSKEYS),
     number: number + 1,
-    // Clients meet in some torrents; the hybrid one has a second hash.
+    // Several clients share each torrent. The hybrid torrent has a second info_hash.
     hashes: random.chance(0.3) ? [90, 91] : [random.between(1, 3)],
     peerId: random.word() | 1,
     said: [],
   }))
 }
 
-/** One thing that a client does. Returns what it has sent and received for good. */
-function act(world: World, random: Random, client: Client): Said | null {
+/** Performs one random client action. Returns the client's final totals if it stopped, otherwise null. */
+function act(world: World, random: Random, client: Client): Report | null {
   const { said, hashes } = client
   const last = said.at(-1)
-  const each = (what: Said, flags = 0, kind = PUT): void => {
+  const each = (what: Report, flags = 0, kind = PUT): void => {
     for (const hash of random.chance(0.5) ? hashes : hashes.toReversed()) {
       world.say(client, what, hash, flags, kind)
       if (random.chance(0.3)) world.say(client, what, hash, flags | IPV6, kind)
@@ -171,23 +171,23 @@ function act(world: World, random: Random, client: Client): Said | null {
   return now
 }
 
-test('tickets have what their clients have sent, to the byte', async () => {
+test("passkey totals match the clients' true traffic exactly", async () => {
   for (let seed = 1; seed <= RUNS; seed++) {
     const random = new Random(seed)
     const world = new World()
     const clients = drawClients(random)
-    const ended = new Map(TICKETS.map((name) => [name, { down: 0, up: 0 }]))
+    const ended = new Map(PASSKEYS.map((name) => [name, { down: 0, up: 0 }]))
     for (let step = 0; step < STEPS; step++) {
       const client = random.pick(clients)
       const done = act(world, random, client)
       if (done !== null) {
-        const sum = ended.get(client.ticket)!
-        ended.set(client.ticket, { down: sum.down + done.down, up: sum.up + done.up })
+        const total = ended.get(client.ticket)!
+        ended.set(client.ticket, { down: total.down + done.down, up: total.up + done.up })
       }
       world.pass(random.below(2000))
       if (random.chance(0.03)) world.handOver()
       if (random.chance(0.01)) await world.beginAnew(random)
-      for (const name of TICKETS) {
+      for (const name of PASSKEYS) {
         const mine = clients.filter(({ ticket, said }) => ticket === name && said.length > 0)
         const wanted = { ...ended.get(name)!, peers: 0 }
         for (const { said, hashes } of mine) {
@@ -206,35 +206,35 @@ test('tickets have what their clients have sent, to the byte', async () => {
   }
 })
 
-test('nobody’s peers take so many accounts that those of others are not counted', () => {
+test('one passkey cannot use up the accounts that other passkeys need', () => {
   const world = new World()
-  const most = accountHeads(LIMITS)
+  const maxAccounts = accountHeads(LIMITS)
   const start = { down: 0, up: 0, left: 1 }
   const client = (ticket: string, number: number): Client => ({
     ...{ ticket, number, hashes: [1], peerId: number, said: [] },
   })
-  for (let n = 1; n <= most; n++) world.say(client('anna', n), start, n % 100, STARTED)
-  world.say(client('ben', most + 1), start, 1, STARTED)
-  world.say(client('ben', most + 1), { ...start, up: 5 }, 1, 0)
-  assert.equal(credentialNamed(world.store, 'ticket', 'anna')!.peers, most / 4)
+  for (let n = 1; n <= maxAccounts; n++) world.say(client('anna', n), start, n % 100, STARTED)
+  world.say(client('ben', maxAccounts + 1), start, 1, STARTED)
+  world.say(client('ben', maxAccounts + 1), { ...start, up: 5 }, 1, 0)
+  assert.equal(credentialNamed(world.store, 'ticket', 'anna')!.peers, maxAccounts / 4)
   assert.equal(credentialNamed(world.store, 'ticket', 'ben')!.uploadedBytes, 5)
-  assert.equal(world.store.counter('accounts_refused_full'), (most * 3) / 4)
-  assert.equal(world.store.peerCount, most + 1)
+  assert.equal(world.store.counter('accounts_refused_full'), (maxAccounts * 3) / 4)
+  assert.equal(world.store.peerCount, maxAccounts + 1)
 })
 
-test('who came by a ticket that is revoked leaves every swarm, by IPv4 and IPv6, and nobody else does', () => {
+test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no other peers', () => {
   const world = new World()
   const start = { down: 0, up: 0, left: 1 }
   const client = (ticket: string, number: number): Client => ({
     ...{ ticket, number, hashes: [1], peerId: number, said: [] },
   })
-  // In a swarm that is scanned, and in one that has an index of its tags.
+  // Cover a small swarm, which is scanned, and a large one, which has a tag index.
   for (let n = 1; n <= 600; n++) {
     const one = client(n % 3 === 0 ? 'ben' : 'anna', n)
     world.say(one, start, n <= 30 ? 1 : 2, STARTED)
     if (n % 2 === 0) world.say(one, start, n <= 30 ? 1 : 2, STARTED | IPV6)
   }
-  // Ben has got a new URL, and his client knows it already.
+  // One of Ben's clients has switched to another passkey and must stay.
   world.say(client('anna', 3), start, 1, 0)
   world.commit(revokeEntry({ kind: 'ticket', name: 'ben' }))
   world.wait(2)
@@ -246,7 +246,7 @@ test('who came by a ticket that is revoked leaves every swarm, by IPv4 and IPv6,
   assert.equal(world.store.peers4.inUse, 401, 'nobody is asked for a ticket')
 })
 
-test('two replicas let in the last client of a ticket at the same time: whoever is first in the log stays', () => {
+test("when two replicas admit a passkey's last client concurrently, the first in the log wins", () => {
   const start = { down: 0, up: 0, left: 1 }
   const client = (number: number): Client => ({
     ...{ ticket: 'ben', number, hashes: [1], peerId: number, said: [] },

@@ -1,42 +1,42 @@
-// The write side of accounts, for `apply` alone: each announce with a ticket counts once, in the log's order,
-// on every member alike (docs/decisions/0020-credentials.md). Sums that a client tells again count nothing,
-// whether it repeats itself, is seen by IPv4 and IPv6, or announces both info_hashes of a hybrid torrent (BEP
-// 52). A client that has begun again begins at 0. Refuses: to believe more than a line can carry; more peers
-// at once in a torrent than a ticket is for.
+// Write side of per-passkey traffic accounting, used only by the state machine. Each announce with a passkey
+// is counted once, in log order and identically on every member (docs/decisions/0020-credentials.md).
+// Repeated totals add nothing, whether they come from a retry, from both IPv4 and IPv6, or from both
+// info_hashes of a hybrid torrent (BEP 52). A restarted client counts from 0 again. Ignores physically
+// implausible amounts, and enforces a passkey's limit on peers per torrent.
 
 import {
   A_CHAINED,
   A_CLIENT,
   A_DOWN,
+  A_ENDPOINT,
   A_HASH,
-  A_PLACE,
-  A_SAID,
+  A_PASSKEY,
+  A_REPORT_HASH,
   A_STAMP,
-  A_TICKET,
   A_UP,
   Accounts,
   clientOf,
   downloadedIn,
+  PASSKEY_NUMBER,
   PEER_ID,
-  saidIn,
-  TICKET_NUMBER,
-  ticketTag,
+  passkeyTag,
+  reportHashOf,
   uploadedIn,
 } from './accounts.ts'
-import { DETAILS, IPV6, peerTag, STARTED, TICKETED } from './change.ts'
+import { DETAILS, HAS_PASSKEY, IPV6, peerTag, STARTED } from './change.ts'
 import {
+  PASSKEYS_OFF,
+  PASSKEYS_REQUIRED,
+  passkeyMode,
   R_ANNOUNCES,
   R_DOWN,
   R_KIND,
-  R_MOST,
+  R_MAX_PEERS,
   R_PEERS,
   R_SEEN,
   R_UP,
   recordOf,
-  TICKETS_OFF,
-  TICKETS_REQUIRED,
   TOKEN,
-  ticketMode,
 } from './credentials.ts'
 import {
   ACCOUNT_WORDS,
@@ -46,8 +46,8 @@ import {
   C_BUCKET,
   C_REVOKED,
   CREDENTIAL_WORDS,
-  SAID_LAST,
-  SAID_WORDS,
+  RECENT_REPORT_SLOTS,
+  RECENT_REPORT_WORDS,
 } from './layout.ts'
 import { bufferNumber, type Store } from './store.ts'
 
@@ -56,80 +56,94 @@ const FREE = C_ACCOUNTS + 1
 const IN_USE = C_ACCOUNTS + 2
 const SWEEP = C_ACCOUNTS + 3
 
-/** 100 Gbit/s: who says more says no amount. */
-const LINE_BYTES_PER_BUCKET = (12.5e9 * BUCKET_MS) / 1000
-/** Time buckets in which an older word may still come: a connection ID is good for two minutes. */
-const LATE_BUCKETS = 8
-/** Both announces of a hybrid torrent come within so many time buckets. */
-const TOGETHER_BUCKETS = 1
-/** A whole round of the sweep takes about this long, milliseconds of cluster time. */
+/**
+ * Bytes that a 100 Gbit/s link carries in one time bucket. Faster growth of a total is ignored as
+ * implausible.
+ */
+const MAX_BYTES_PER_BUCKET = (12.5e9 * BUCKET_MS) / 1000
+/**
+ * Number of time buckets within which a delayed older announce can still arrive. A connection ID is valid for
+ * two minutes.
+ */
+const MAX_DELAY_BUCKETS = 8
+/** The two announces of a hybrid torrent arrive within this many time buckets. */
+const HYBRID_WINDOW_BUCKETS = 1
+/** Approximate duration of a full sweep over the accounts, in milliseconds of cluster time. */
 const SWEEP_ROUND_MS = 60_000
-const SWEEP_LEAST = 1024
-/** After a ticket was revoked so many accounts are looked at each second, until all have been. */
+const MIN_SWEEP_ACCOUNTS = 1024
+/** Accounts checked per second after a passkey is revoked, until all have been checked. */
 const SWEEP_REVOKED = 65_536
-/** Peers of revoked tickets that leave in one step, at the most. */
-const TURNED_OUT_MOST = 1024
+/** Maximum number of peers of revoked passkeys that are evicted in one step. */
+const MAX_EVICTIONS_PER_STEP = 1024
 const ACCOUNTS = bufferNumber('accounts')
 const CREDENTIALS = bufferNumber('credentials')
-/** Of all accounts, for one ticket: whoever has one does not end the counting for all others. */
-const SHARE_MOST = 0.25
-/** What a peer may have had before its first word here: two hours of a line. */
+/**
+ * Maximum fraction of all accounts for one passkey, so that one user cannot stop accounting for the others.
+ */
+const MAX_PASSKEY_SHARE = 0.25
+/** Time buckets of traffic that a peer's first announce may plausibly report: two hours. */
 const FIRST_BUCKETS = 450
 
 export class Accounting extends Accounts {
-  private readonly sums: Float64Array<SharedArrayBuffer>
-  private readonly told = new Int32Array(4)
+  private readonly totals: Float64Array<SharedArrayBuffer>
+  private readonly reportKey = new Int32Array(4)
 
   constructor(store: Store) {
     super(store)
-    this.sums = new Float64Array(store.buffers.credentials)
+    this.totals = new Float64Array(store.buffers.credentials)
   }
 
   /**
-   * May the peer of the logged record at words[at] join or stay? Asked unless the setting `tickets` is off.
-   * `hash`: where its info_hash is.
+   * True if the peer of the logged record at words[at] may join or stay. Called only when passkeys are
+   * enabled. `hash` is the offset of the record's info_hash.
    */
   admits(words: Int32Array, at: number, hash: number): boolean {
-    if ((words[at]! & TICKETED) === 0) return ticketMode(this.store) !== TICKETS_REQUIRED
-    const r = this.ticketOf(words, at, hash)
+    if ((words[at]! & HAS_PASSKEY) === 0) return passkeyMode(this.store) !== PASSKEYS_REQUIRED
+    const r = this.credentialOf(words, at, hash)
     if (r < 0) return false
     const C = this.store.credentials
-    const most = C[r + R_MOST]!
-    // Fewer in all torrents are fewer in this one.
-    if (most === 0 || C[r + R_PEERS]! < most) return true
-    return this.find(words, hash, clientOf(words, hash + PEER_ID)) >= 0 || this.hasRoom(words, at, hash, most)
+    const maxPeers = C[r + R_MAX_PEERS]!
+    // If the passkey is below the limit over all torrents, it is below it in this one.
+    if (maxPeers === 0 || C[r + R_PEERS]! < maxPeers) return true
+    return (
+      this.find(words, hash, clientOf(words, hash + PEER_ID)) >= 0 || this.hasRoom(words, at, hash, maxPeers)
+    )
   }
 
   /**
-   * For one client more in a torrent, with a ticket for so many at once? Who comes from the place of another
-   * one is that client, begun anew without a goodbye.
+   * True if a passkey limited to `maxPeers` clients per torrent can admit one more. At the limit, a new
+   * client with the address and port of an existing one replaces it, because that client has restarted
+   * without announcing `stopped`.
    */
-  private hasRoom(words: Int32Array, at: number, hash: number, most: number): boolean {
+  private hasRoom(words: Int32Array, at: number, hash: number, maxPeers: number): boolean {
     const A = this.words
-    const ticket = words[hash + TICKET_NUMBER]!
-    const place = placeOf(words, at)
+    const passkey = words[hash + PASSKEY_NUMBER]!
+    const endpoint = endpointHashOf(words, at)
     let former = -1
     let clients = 0
-    for (let a = this.after(this.headOf(words, hash, ticket, 0)); a >= 0; a = this.after(a)) {
-      if (A[a + A_TICKET] !== ticket || A[a + A_HASH] !== words[hash]) continue
+    for (let a = this.after(this.headOf(words, hash, passkey, 0)); a >= 0; a = this.after(a)) {
+      if (A[a + A_PASSKEY] !== passkey || A[a + A_HASH] !== words[hash]) continue
       clients++
-      if (A[a + A_PLACE] === place) former = a
+      if (A[a + A_ENDPOINT] === endpoint) former = a
     }
-    if (clients < most) return true
+    if (clients < maxPeers) return true
     if (former >= 0) this.close(former)
     return former >= 0
   }
 
-  /** Word offset of the credential that a record came with; -1: it has none, or none that is still good. */
-  private ticketOf(words: Int32Array, at: number, hash: number): number {
-    if ((words[at]! & (TICKETED | DETAILS)) !== (TICKETED | DETAILS)) return -1
-    const r = recordOf(this.store, words[hash + TICKET_NUMBER]!)
+  /**
+   * Returns the word offset of the record's credential, or -1 if it has none or the credential is no longer
+   * valid.
+   */
+  private credentialOf(words: Int32Array, at: number, hash: number): number {
+    if ((words[at]! & (HAS_PASSKEY | DETAILS)) !== (HAS_PASSKEY | DETAILS)) return -1
+    const r = recordOf(this.store, words[hash + PASSKEY_NUMBER]!)
     return r >= 0 && (this.store.credentials[r + R_KIND]! & 0xff) !== TOKEN ? r : -1
   }
 
-  /** The logged record at words[at] was applied; `leaving`: the peer has gone. */
+  /** Accounts for the applied record at words[at]. `leaving` is true if the peer stopped. */
   count(words: Int32Array, at: number, hash: number, leaving: boolean): void {
-    const r = this.ticketOf(words, at, hash)
+    const r = this.credentialOf(words, at, hash)
     if (r < 0) return
     const client = clientOf(words, hash + PEER_ID)
     let a = this.find(words, hash, client)
@@ -141,7 +155,7 @@ export class Accounting extends Accounts {
       return
     }
     this.guardAccount(a)
-    this.words[a + A_PLACE] = placeOf(words, at)
+    this.words[a + A_ENDPOINT] = endpointHashOf(words, at)
     this.add(a, r, words, hash, known, (words[at]! & STARTED) !== 0)
     if (leaving) this.close(a)
   }
@@ -152,51 +166,52 @@ export class Accounting extends Accounts {
     const now = store.control[C_BUCKET]!
     const [d, u] = [(a + A_DOWN) / 2, (a + A_UP) / 2]
     const [hadDown, hadUp] = [amounts[d]!, amounts[u]!]
-    const silent = known ? (now - A[a + A_STAMP]!) & 0xffff : FIRST_BUCKETS
-    const down = this.believed(downloadedIn(words, hash), hadDown, silent + 2)
-    const up = this.believed(uploadedIn(words, hash), hadUp, silent + 2)
-    // Less than before is a word that comes late, or bytes that failed their check, or a new beginning.
+    const idleBuckets = known ? (now - A[a + A_STAMP]!) & 0xffff : FIRST_BUCKETS
+    const down = this.plausibleAmount(downloadedIn(words, hash), hadDown, idleBuckets + 2)
+    const up = this.plausibleAmount(uploadedIn(words, hash), hadUp, idleBuckets + 2)
+    // Lower totals mean a delayed announce, data that failed its hash check, or a restarted client.
     const fewer = down < hadDown || up < hadUp
-    const half = silent > LATE_BUCKETS && down <= hadDown / 2 && up <= hadUp / 2
-    const anew = known ? fewer && (started || half) : started
-    const [fromDown, fromUp] = anew ? [0, 0] : known ? [hadDown, hadUp] : [down, up]
+    const half = idleBuckets > MAX_DELAY_BUCKETS && down <= hadDown / 2 && up <= hadUp / 2
+    const restarted = known ? fewer && (started || half) : started
+    const [fromDown, fromUp] = restarted ? [0, 0] : known ? [hadDown, hadUp] : [down, up]
     const gotDown = Math.max(0, down - fromDown)
     const gotUp = Math.max(0, up - fromUp)
-    const said = saidIn(words, hash)
-    const again = known && A[a + A_SAID] === said && A[a + A_STAMP] === now
-    const twin = gotDown + gotUp > 0 && this.isTold(a, said, mixOf(fromDown, fromUp))
-    amounts[d] = anew ? down : Math.max(fromDown, down)
-    amounts[u] = anew ? up : Math.max(fromUp, up)
-    A[a + A_SAID] = said
+    const reportHash = reportHashOf(words, hash)
+    const again = known && A[a + A_REPORT_HASH] === reportHash && A[a + A_STAMP] === now
+    const hybridDuplicate =
+      gotDown + gotUp > 0 && this.isHybridDuplicate(a, reportHash, mixOf(fromDown, fromUp))
+    amounts[d] = restarted ? down : Math.max(fromDown, down)
+    amounts[u] = restarted ? up : Math.max(fromUp, up)
+    A[a + A_REPORT_HASH] = reportHash
     A[a + A_STAMP] = now
-    if (!again && !twin) this.credit(r, gotDown, gotUp)
+    if (!again && !hybridDuplicate) this.credit(r, gotDown, gotUp)
   }
 
-  /** An amount that no line could have carried since the last one is none: what was known stays. */
-  private believed(amount: number, had: number, buckets: number): number {
-    if (amount - had <= LINE_BYTES_PER_BUCKET * buckets) return amount
+  /** Returns `amount`, or the previous total if no link could have carried the difference in `buckets`. */
+  private plausibleAmount(amount: number, had: number, buckets: number): number {
+    if (amount - had <= MAX_BYTES_PER_BUCKET * buckets) return amount
     this.store.count('amounts_absurd')
     return had
   }
 
   /**
-   * Has the same client just said the same of another torrent, both now and before? Then it is one torrent
-   * under two info_hashes. If not, this is the one of which it has been said.
+   * True if the same client has just reported the same previous and current totals for another torrent, which
+   * means one hybrid torrent with two info_hashes. Otherwise records this report for the next comparison.
    */
-  private isTold(a: number, said: number, before: number): boolean {
+  private isHybridDuplicate(a: number, reportHash: number, before: number): boolean {
     const A = this.words
-    const { told } = this
-    told[0] = A[a + A_TICKET]!
+    const { reportKey: told } = this
+    told[0] = A[a + A_PASSKEY]!
     told[1] = A[a + A_CLIENT]!
-    told[2] = said
+    told[2] = reportHash
     told[3] = before
     const what = this.store.hashing.words(told, 0, 4)
-    const at = this.heads + (what & (SAID_LAST - 1)) * SAID_WORDS
+    const at = this.heads + (what & (RECENT_REPORT_SLOTS - 1)) * RECENT_REPORT_WORDS
     const now = this.store.control[C_BUCKET]!
     const torrent = A[a + A_HASH]!
-    if (A[at] === what && A[at + 1] !== torrent && ((now - A[at + 2]!) & 0xffff) <= TOGETHER_BUCKETS)
+    if (A[at] === what && A[at + 1] !== torrent && ((now - A[at + 2]!) & 0xffff) <= HYBRID_WINDOW_BUCKETS)
       return true
-    this.guard(at, SAID_WORDS)
+    this.guard(at, RECENT_REPORT_WORDS)
     A[at] = what
     A[at + 1] = torrent
     A[at + 2] = now
@@ -204,7 +219,7 @@ export class Accounting extends Accounts {
   }
 
   private credit(r: number, down: number, up: number): void {
-    const { store, sums } = this
+    const { store, totals: sums } = this
     const C = store.credentials
     this.guardCredential(r)
     Atomics.add(C, r, 1)
@@ -220,14 +235,17 @@ export class Accounting extends Accounts {
     this.store.credentials[r + R_PEERS]! += by
   }
 
-  /** A new account, with nothing said yet; -1: no room, or not for this ticket. */
+  /**
+   * Opens an empty account and returns its offset. Returns -1 if the table is full or the passkey has used up
+   * its share.
+   */
   private open(words: Int32Array, hash: number, client: number, r: number): number {
-    const mayHave = this.store.credentials[r + R_PEERS]! < this.heads * SHARE_MOST
+    const mayHave = this.store.credentials[r + R_PEERS]! < this.heads * MAX_PASSKEY_SHARE
     const a = mayHave ? this.take() : -1
     if (a < 0) return -1
     const A = this.words
-    const ticket = words[hash + TICKET_NUMBER]!
-    A[a + A_TICKET] = ticket
+    const passkey = words[hash + PASSKEY_NUMBER]!
+    A[a + A_PASSKEY] = passkey
     for (let i = 0; i < 5; i++) A[a + A_HASH + i] = words[hash + i]!
     A[a + A_CLIENT] = client
     this.chain(a)
@@ -237,15 +255,15 @@ export class Accounting extends Accounts {
 
   private chain(a: number): void {
     const A = this.words
-    A[a + A_CHAINED] = this.chainedBy(A[a + A_TICKET]!, A[a + A_CLIENT]!)
-    const head = this.headOf(A, a + A_HASH, A[a + A_TICKET]!, A[a + A_CHAINED]!)
+    A[a + A_CHAINED] = this.chainedBy(A[a + A_PASSKEY]!, A[a + A_CLIENT]!)
+    const head = this.headOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
     this.guard(head, 1)
     A[a] = A[head]!
     A[head] = this.numberOf(a)
     this.store.control[IN_USE]!++
   }
 
-  /** Word offset of a free account, all zero; -1: none. */
+  /** Allocates a zeroed account and returns its word offset, or -1 if none is free. */
   private take(): number {
     const c = this.store.control
     let number = c[FREE]!
@@ -258,17 +276,17 @@ export class Accounting extends Accounts {
     return a
   }
 
-  /** The peer has gone. */
+  /** Frees the account of a peer that has left. */
   private close(a: number): void {
     const A = this.words
     const c = this.store.control
     const number = this.numberOf(a)
-    let from = this.headOf(A, a + A_HASH, A[a + A_TICKET]!, A[a + A_CHAINED]!)
+    let from = this.headOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
     while (A[from] !== number) from = this.after(from)
     this.guard(from, 1)
     this.guardAccount(a)
     A[from] = A[a]!
-    const r = recordOf(this.store, A[a + A_TICKET]!)
+    const r = recordOf(this.store, A[a + A_PASSKEY]!)
     if (r >= 0) this.countPeer(r, -1)
     A.fill(0, a, a + ACCOUNT_WORDS)
     A[a] = c[FREE]!
@@ -277,40 +295,40 @@ export class Accounting extends Accounts {
   }
 
   /**
-   * Closes accounts of peers that have been silent for longer than a peer lives, and of revoked tickets:
-   * their peers are told to `turnOut`, by info_hash and tag, unless nobody is asked for a ticket.
+   * Closes the accounts of expired peers and of revoked passkeys. If passkeys are enabled, calls `evict` with
+   * the info_hash and tag of each peer whose passkey was revoked.
    */
-  sweep(stepMs: number, lifeBuckets: number, turnOut: (hash: Int32Array, tag: number) => void): void {
+  sweep(stepMs: number, lifeBuckets: number, evict: (hash: Int32Array, tag: number) => void): void {
     const A = this.words
     const c = this.store.control
     const top = c[TOP]!
     if (c[IN_USE] === 0) return
-    const share = Math.max(SWEEP_LEAST, Math.ceil((top * stepMs) / SWEEP_ROUND_MS))
-    const asked = ticketMode(this.store) !== TICKETS_OFF
-    let look = Math.min(top, c[C_REVOKED] === 0 ? share : Math.max(share, SWEEP_REVOKED))
-    let room = TURNED_OUT_MOST
+    const share = Math.max(MIN_SWEEP_ACCOUNTS, Math.ceil((top * stepMs) / SWEEP_ROUND_MS))
+    const passkeysEnabled = passkeyMode(this.store) !== PASSKEYS_OFF
+    let remaining = Math.min(top, c[C_REVOKED] === 0 ? share : Math.max(share, SWEEP_REVOKED))
+    let evictionsLeft = MAX_EVICTIONS_PER_STEP
     let at = c[SWEEP]! % top
-    for (; look > 0 && room > 0; look--, at = (at + 1) % top) {
+    for (; remaining > 0 && evictionsLeft > 0; remaining--, at = (at + 1) % top) {
       if (c[C_REVOKED]! > 0) c[C_REVOKED]!--
       const a = this.offsetOf(at + 1)
-      const ticket = A[a + A_TICKET]!
-      if (ticket === 0) continue
-      const revoked = recordOf(this.store, ticket) < 0
-      if (revoked && asked) {
-        turnOut(A.subarray(a + A_HASH, a + A_CLIENT), ticketTag(A[a + A_CLIENT]!, ticket))
-        room--
+      const passkey = A[a + A_PASSKEY]!
+      if (passkey === 0) continue
+      const revoked = recordOf(this.store, passkey) < 0
+      if (revoked && passkeysEnabled) {
+        evict(A.subarray(a + A_HASH, a + A_CLIENT), passkeyTag(A[a + A_CLIENT]!, passkey))
+        evictionsLeft--
       }
       if (revoked || ((c[C_BUCKET]! - A[a + A_STAMP]!) & 0xffff) > lifeBuckets) this.close(a)
     }
     c[SWEEP] = at
   }
 
-  /** For a table that nobody reads yet, and that hashes otherwise (copy.ts). */
+  /** Copies all accounts into a table that has no readers yet and uses another hash key (copy.ts). */
   copyFrom(from: Store): void {
     const theirs = new Int32Array(from.buffers.accounts)
     for (let number = 1; number <= from.control[TOP]!; number++) {
       const b = this.offsetOf(number)
-      if (theirs[b + A_TICKET] === 0 || recordOf(this.store, theirs[b + A_TICKET]!) < 0) continue
+      if (theirs[b + A_PASSKEY] === 0 || recordOf(this.store, theirs[b + A_PASSKEY]!) < 0) continue
       const a = this.take()
       this.words.set(theirs.subarray(b + 1, b + ACCOUNT_WORDS), a + 1)
       this.chain(a)
@@ -336,8 +354,8 @@ export class Accounting extends Accounts {
   }
 }
 
-/** Of a logged record: address and port, or a browser's peer_id. */
-const placeOf = (words: Int32Array, at: number): number => {
+/** Hashes the endpoint of a logged record: address and port, or a browser's peer_id. */
+const endpointHashOf = (words: Int32Array, at: number): number => {
   const v6 = (words[at]! & IPV6) !== 0
   const [b, c, d] = v6 ? [words[at + 2]!, words[at + 3]!, words[at + 4]!] : [0, 0, 0]
   return peerTag(words[at]! >>> 16, words[at + 1]!, b, c, d, 1)

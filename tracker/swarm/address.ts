@@ -1,25 +1,26 @@
-// What kind of address a peer has: may it be stored, may it be handed out. Raw network bytes as native words
-// in, little-endian machines only (layout.ts says so for everything). Sources: RFC 6890, RFC 4291, RFC 4193.
-// Refuses: to know who asks.
+// Classifies peer addresses as public, private or bogon, which decides whether they are stored and returned
+// to clients (RFC 6890, RFC 4291, RFC 4193). Addresses are network-order bytes read as native words. Like the
+// rest of the table (layout.ts), this assumes a little-endian machine.
 
 export const PUBLIC = 0
 /**
- * Reachable in somebody's own network only: RFC 1918, loopback, link-local, shared (RFC 6598), unique local.
+ * Reachable only within a private network: RFC 1918, loopback, link-local, shared (RFC 6598) and unique local
+ * addresses.
  */
 export const PRIVATE = 1
-/** Never a peer: unspecified, multicast, broadcast, reserved, documentation. */
+/** Never valid for a peer: unspecified, multicast, broadcast, reserved and documentation addresses. */
 export const BOGON = 2
 
-/** By first octet; 3: look at the second octet too. */
-const FIRST = new Uint8Array(256)
-FIRST[0] = BOGON
-FIRST[10] = PRIVATE
-FIRST[127] = PRIVATE
-FIRST.fill(BOGON, 224, 256)
-for (const octet of [100, 169, 172, 192, 198, 203]) FIRST[octet] = 3
+/** Address class by first octet. 3 means that further octets decide. */
+const CLASS_BY_FIRST_OCTET = new Uint8Array(256)
+CLASS_BY_FIRST_OCTET[0] = BOGON
+CLASS_BY_FIRST_OCTET[10] = PRIVATE
+CLASS_BY_FIRST_OCTET[127] = PRIVATE
+CLASS_BY_FIRST_OCTET.fill(BOGON, 224, 256)
+for (const octet of [100, 169, 172, 192, 198, 203]) CLASS_BY_FIRST_OCTET[octet] = 3
 
 export function addressClass4(word: number): number {
-  const first = FIRST[word & 0xff]!
+  const first = CLASS_BY_FIRST_OCTET[word & 0xff]!
   if (first !== 3) return first
   const a = word & 0xff
   const b = (word >>> 8) & 0xff
@@ -40,7 +41,7 @@ export function addressClass4(word: number): number {
   }
 }
 
-/** IPv4-mapped addresses are not given here: front ends turn them into IPv4 first. */
+/** Classifies an IPv6 address. Front ends must convert IPv4-mapped addresses to IPv4 first. */
 export function addressClass6(a0: number, a1: number, a2: number, a3: number): number {
   const b0 = a0 & 0xff
   const b1 = (a0 >>> 8) & 0xff
@@ -52,18 +53,18 @@ export function addressClass6(a0: number, a1: number, a2: number, a3: number): n
   return PUBLIC
 }
 
-/** Digits and dots. */
+/** Formats an IPv4 address in dotted decimal. */
 const text4 = (word: number): string => [0, 8, 16, 24].map((by) => (word >>> by) & 0xff).join('.')
 
-/** Groups of hexadecimal digits, none left out: for sentences, not for URLs. */
+/** Formats an IPv6 address with all eight groups, for error messages. */
 const text6 = (words: readonly number[]): string =>
   words
     .flatMap((word) => [word & 0xffff, word >>> 16])
     .map((pair) => (((pair & 0xff) << 8) | (pair >>> 8)).toString(16))
     .join(':')
 
-/** Why the peer of an address is not taken: the same sentence by UDP and by HTTP. */
-export function addressRefusal(kind: number, v6: boolean, words: readonly number[]): string {
+/** Returns the failure message for a rejected peer address. UDP and HTTP use the same text. */
+export function addressRejectionMessage(kind: number, v6: boolean, words: readonly number[]): string {
   const address = v6 ? text6(words) : text4(words[0]!)
   return kind === BOGON
     ? `${address} cannot be the address of a peer`

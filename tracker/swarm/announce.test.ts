@@ -1,6 +1,6 @@
-// What announces ask for, against the slow twin: random clients that keep or change keys, peer_ids, ports and
-// states, with and without details, at both levels; whatever they ask for is done to the table and to the
-// twin.
+// Compares the classification of announces (change, refresh or no-op) with the reference model. Random
+// clients keep or change their keys, peer_ids, ports and seeding state, with and without peer details, at
+// cluster versions 1 and 2. Every resulting update is applied to both the table and the model.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,7 +8,7 @@ import { Random } from '@skep/testing/random.ts'
 import { Announcer, CHANGE, NONE, REFRESH } from './announce.ts'
 import { Apply } from './apply.ts'
 import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER, STARTED, WORD_DETAILS, WORD_TAG } from './change.ts'
-import { BatchWriter, batchEntry, birthEntry } from './entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
 import { allocate, BUCKET_MS, limitsFor } from './layout.ts'
 import { Model } from './model.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
@@ -36,13 +36,13 @@ class World {
     this.apply = new Apply(this.store, { part: () => {}, batch: () => {} })
     this.announcer = new Announcer(this.store, 1)
     const interval = { intervalSeconds: INTERVAL_SECONDS, intervalMaxSeconds: INTERVAL_SECONDS }
-    const birth = { clusterId: '0'.repeat(32), hashSeed: 9, idKey: [1, 2], limits, level } as const
+    const bootstrap = { clusterId: '0'.repeat(32), hashSeed: 9, idKey: [1, 2], limits, level } as const
     const key = level < 2 ? {} : { hashKey: [1, 2, 3, 4] as const }
-    this.apply.apply(birthEntry({ ...birth, ...key, settings: { ...DEFAULT_SETTINGS, ...interval } }))
+    this.apply.apply(bootstrapEntry({ ...bootstrap, ...key, settings: { ...DEFAULT_SETTINGS, ...interval } }))
     this.model.level = level
   }
 
-  /** Cluster time, two seconds an entry at most; who was silent for too long is gone. */
+  /** Advances cluster time by two seconds per entry and expires inactive peers in the model. */
   pass(ms: number): void {
     for (const until = this.timeMs + ms; this.timeMs < until; ) {
       this.timeMs += 2000
@@ -60,7 +60,9 @@ class World {
     this.apply.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
   }
 
-  /** What was asked for, and what the twin says it is. */
+  /**
+   * Announces and applies the result. Returns the table's decision and whether the model expects a change.
+   */
   announce(c: Client, event: number, details: boolean): readonly [number, boolean] {
     const { words, announcer, model } = this
     words.fill(0)
@@ -72,7 +74,7 @@ class World {
     if (details) words.fill(c.peerId, WORD_DETAILS, WORD_DETAILS + 5)
     const name = `${c.v6 ? 6 : 4}:${c.host}:${c.port}`
     const peerId = details ? String(c.peerId) : ''
-    const wanted = model.isChange(HASH, name, c.seeder, c.tag, event !== 0, peerId, INTERVAL_SECONDS)
+    const expectsChange = model.isChange(HASH, name, c.seeder, c.tag, event !== 0, peerId, INTERVAL_SECONDS)
     const what = announcer.announce(words, 0, 50, 3, this.out, 0)
     if (what === REFRESH) {
       this.entry((writer) => writer.addTouches(0, Int32Array.of(announcer.touch), 1))
@@ -84,7 +86,7 @@ class World {
       const swarm = model.swarms.get(HASH)
       if (swarm?.peers.size === 0 && swarm.completed === 0) model.swarms.delete(HASH)
     } else assert.equal(what, NONE)
-    return [what, wanted]
+    return [what, expectsChange]
   }
 
   counts() {
@@ -106,38 +108,38 @@ type Client = {
   tag: number
   peerId: number
   seeder: boolean
-  /** A new key each time. */
+  /** If true, the client sends a new key with every announce. */
   fickle: boolean
 }
 
-/** Few addresses and ports, so that clients meet, follow one another, and come back. */
-const place = (r: Random) => ({ v6: r.chance(0.3), host: 1 + r.below(4), port: 1 + r.below(3) })
-const draw = (r: Random): Client => ({
-  ...place(r),
+/** Picks from few addresses and ports, so that clients collide, succeed one another and return. */
+const randomEndpoint = (r: Random) => ({ v6: r.chance(0.3), host: 1 + r.below(4), port: 1 + r.below(3) })
+const randomClient = (r: Random): Client => ({
+  ...randomEndpoint(r),
   tag: r.chance(0.2) ? 0 : 1 + r.below(12),
   peerId: 1 + r.below(6),
   seeder: r.chance(0.3),
   fickle: r.chance(0.3),
 })
 
-test('who is at its address and port refreshes, whatever its key; all else, and every event, is a change', () => {
+test('a known address and port refreshes even with a new key, and events and all other announces are changes', () => {
   const seen = { changes: 0, refreshes: 0, none: 0 }
   for (let seed = 1; seed <= 12; seed++) {
     const r = new Random(seed)
     const details = seed % 3 === 0
     const world = new World(1 + (seed % 2), details)
-    const clients = Array.from({ length: 14 }, () => draw(r))
+    const clients = Array.from({ length: 14 }, () => randomClient(r))
     for (let step = 0; step < 600; step++) {
       const c = r.pick(clients)
       if (c.fickle) c.tag = 100 + r.below(1000)
-      if (r.chance(0.05)) Object.assign(c, place(r))
-      if (r.chance(0.05)) Object.assign(c, draw(r))
+      if (r.chance(0.05)) Object.assign(c, randomEndpoint(r))
+      if (r.chance(0.05)) Object.assign(c, randomClient(r))
       if (r.chance(0.1)) c.seeder = !c.seeder
       if (r.chance(0.15)) world.pass(2000 * r.below(30))
       const event = r.pick(EVENTS)
-      const [what, wanted] = world.announce(c, event, details)
+      const [what, expectsChange] = world.announce(c, event, details)
       const where = `seed ${seed} step ${step}`
-      assert.equal(what === CHANGE, wanted, where)
+      assert.equal(what === CHANGE, expectsChange, where)
       assert.deepEqual(world.counts(), world.twinCounts(), where)
       if (what === CHANGE) seen.changes++
       else if (what === REFRESH) seen.refreshes++

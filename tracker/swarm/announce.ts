@@ -1,7 +1,7 @@
-// The read side of an announce: which change it asks for, and the answer. Per packet: numbers and buffers,
-// nothing allocated. Events are always changes: only the log says that one changes nothing. Readers run
-// beside the writer: everything between two loads of a swarm's sequence number counts only if the number
-// stayed the same and even. Refuses: to write to the table.
+// Read side of an announce: decides whether it needs a change and builds the response, without allocating or
+// modifying the table. An announce with an event is always a change, because only applying the log can show
+// that it has no effect. Readers run concurrently with the writer under a per-swarm seqlock: a read is valid
+// only if the swarm's sequence number was even and did not change.
 
 import { allowed, onAllowList } from './access.ts'
 import { Accounts } from './accounts.ts'
@@ -11,66 +11,79 @@ import { type Family, sizeOf } from './family.ts'
 import * as layout from './layout.ts'
 import { OPEN, publicationKind, UNPUBLISHED } from './publications.ts'
 import { lock, type Store } from './store.ts'
-import { touchOf } from './touches.ts'
+import { refreshWordOf } from './touches.ts'
 import { tagOf } from './twins.ts'
-import { Windows } from './window.ts'
+import { PeerSelector } from './window.ts'
 
-const { bearsEvent, IPV6, KIND_MASK, LEAVE, SEEDER, TICKETED, WORD_DETAILS, WORD_HASH, WORD_TAG } = change
+const {
+  hasEvent: bearsEvent,
+  IPV6,
+  KIND_MASK,
+  LEAVE,
+  SEEDER,
+  HAS_PASSKEY: TICKETED,
+  WORD_DETAILS,
+  WORD_HASH,
+  WORD_TAG,
+} = change
 const { BUCKET_MS, C_ACCESS, C_BUCKET, C_SETTINGS, HAS_PRIVATE } = layout
 const { B_COMPLETED, B_LEECHERS, B_SEEDERS } = layout
 const { T_COMPLETED, T_FLAGS, T_LEECHERS, T_SEEDERS, T_SEQUENCE } = layout
 
-/** What an announce asks for. */
+/** The announce needs no update. */
 export const NONE = 0
-/** Nothing but "still here": answer, and put `touch` into the touch ring. */
+/** The announce only refreshes the peer. Respond, and put `touch` into the refresh ring. */
 export const REFRESH = 1
-/** A join, move, completion or leave, or may be one: park it, it must be committed. */
+/**
+ * The announce is, or may be, a join, move, completion or leave. It must be committed before the response.
+ */
 export const CHANGE = 2
-/** The access lists forbid this info_hash; who leaves is let go all the same. */
+/** The access lists forbid this info_hash. A leave is never denied here. */
 export const DENIED = 3
-/** The swarm kept changing while it was read: treat as CHANGE. */
+/** The swarm kept changing during the read. Treat this as CHANGE. */
 export const BUSY = 4
 
-const TRIES = 4
-/** Far longer than it takes to lay the index anew. */
-const SCRAPE_TRIES = 1 << 24
+const MAX_READ_TRIES = 4
+/** Maximum number of read attempts for a scrape. It far outlasts a rebuild of the index. */
+const MAX_SCRAPE_TRIES = 1 << 24
 const ALLOW_PRIVATE_AUTO = 0
 
 export class Announcer {
-  /** Counts of the swarm last looked at; a client seen on IPv4 and IPv6 counts once. */
+  /** Counts of the most recently read swarm. A dual-stack client counts once. */
   seeders = 0
   leechers = 0
   completed = 0
-  /** Peers written by the last answer. */
+  /** Number of IPv4 and IPv6 peers in the last response. */
   count4 = 0
   count6 = 0
-  /** After `answer`: is the asker in the swarm? Who was refused is not. */
+  /** Set by `answer`: true if the client is in the swarm, false if the state machine did not store it. */
   known = false
-  /** After REFRESH: the word for the touch ring. */
+  /** After REFRESH, the word to put into the refresh ring. */
   touch = 0
-  /** The record that the next answer tries first; -1: none. */
+  /** Hint: the torrent record that the next lookup tries first, or -1 for none. */
   guess = -1
-  /** Looks that met a half-written swarm. */
+  /** Number of reads that were retried because of a concurrent write. */
   retries = 0
   declare protected readonly store: Store
   declare private readonly accounts: Accounts
   declare protected readonly torrents: Int32Array
-  declare readonly windows: Windows
+  declare readonly windows: PeerSelector
   declare protected readonly control: Int32Array
 
-  /** `seed`: of the random windows, any number. */
+  /** `seed` is any number. It seeds the random selection of peers. */
   constructor(store: Store, seed: number) {
     this.store = store
     this.accounts = new Accounts(store)
     this.torrents = store.torrents
     this.control = store.control
-    this.windows = new Windows(seed)
+    this.windows = new PeerSelector(seed)
   }
 
   /**
-   * Decides and answers. `words[at..]` is a change record (change.ts). Peers go to `out` from half-word `o`:
-   * `count4` times 3 half-words, then `count6` times 9. `families`: 1 IPv4, 2 IPv6, 3 both. After CHANGE,
-   * DENIED and BUSY nothing of the answer counts.
+   * Classifies an announce and builds its response. `words[at..]` is a change record (change.ts). Peers are
+   * written to `out` from 16-bit index `o`: `count4` entries of 3 elements, then `count6` entries of 9.
+   * `families` is 1 for IPv4, 2 for IPv6 and 3 for both. The response is valid only if the result is NONE or
+   * REFRESH.
    */
   announce(
     words: Int32Array,
@@ -87,36 +100,36 @@ export class Announcer {
     if (bearsEvent(word0)) return CHANGE
     if ((word0 & TICKETED) !== 0 && this.accounts.isDue(words, at + WORD_HASH)) return CHANGE
     this.windows.handles = handles
-    for (let tries = 0; tries < TRIES; tries++) {
+    for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
       const k = s.torrent(words, at + WORD_HASH, this.guess)
       if (k < 0) {
-        this.nothing()
+        this.clearResult()
         return CHANGE
       }
       if (!this.enter(k)) continue
-      const what = this.decide(k, words, at, want, families, out, o)
-      if (this.leave(k)) return what
+      const decision = this.decide(k, words, at, want, families, out, o)
+      if (this.leave(k)) return decision
     }
     return BUSY
   }
 
   /**
-   * Do the access lists forbid the info_hash? Asked once more when the change was applied: a list here may
-   * have been behind.
+   * True if the access lists forbid the info_hash. Front ends check again after the change is applied,
+   * because the local lists may have been stale.
    */
   denied(words: Int32Array, at: number): boolean {
     return this.control[C_ACCESS + 1] !== 0 && !allowed(this.store, words, at + WORD_HASH)
   }
 
   /**
-   * May a peer that is only known by BEP 14 join, stay or leave by this record? Its torrent must be published
-   * as not private, or be on the allow list and not published; and where a client of the same address and
-   * port has announced itself, that counts.
+   * True if this record may add, keep or remove a peer that was found by Local Service Discovery (BEP 14).
+   * The torrent must be published as not private, or be unpublished and on the allow list. A peer that
+   * announced itself from the same address and port takes precedence.
    */
   takesLocal(words: Int32Array, at: number): boolean {
     const s = this.store
     const leaving = (words[at]! & KIND_MASK) === LEAVE
-    for (let tries = 0; tries < TRIES; tries++) {
+    for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
       const k = s.torrent(words, at + WORD_HASH)
       if (k < 0) return !leaving && onAllowList(s, words, at + WORD_HASH)
       if (!this.enter(k)) continue
@@ -131,8 +144,8 @@ export class Announcer {
   }
 
   /**
-   * The same answer without deciding anything: after the change was applied. False if the swarm kept
-   * changing.
+   * Builds the response without classifying the announce, for use after its change was applied. Returns false
+   * if the swarm kept changing.
    */
   answer(
     words: Int32Array,
@@ -145,11 +158,11 @@ export class Announcer {
   ): boolean {
     const s = this.store
     this.windows.handles = handles
-    for (let tries = 0; tries < TRIES * 16; tries++) {
+    for (let tries = 0; tries < MAX_READ_TRIES * 16; tries++) {
       const before = s.indexSequence
       const k = s.torrent(words, at + WORD_HASH, this.guess)
       if (k < 0) {
-        this.nothing()
+        this.clearResult()
         this.known = false
         if ((before & 1) === 0 && s.indexSequence === before) return true
         continue
@@ -164,16 +177,16 @@ export class Announcer {
   }
 
   /**
-   * Counts only (BEP 48); an unknown info_hash at words[at] has none. Never waits for a writer that stands in
-   * the swarm: it has the counts from before then.
+   * Reads the counts of the info_hash at words[at] (BEP 48), which are zero if it is unknown. If the writer
+   * is modifying the swarm, returns the counts from before that write instead of waiting.
    */
   scrape(words: Int32Array, at: number): void {
     const s = this.store
-    for (let tries = 0; tries < SCRAPE_TRIES; tries++) {
+    for (let tries = 0; tries < MAX_SCRAPE_TRIES; tries++) {
       const before = s.indexSequence
       const k = s.torrent(words, at)
       if (k < 0) {
-        // While the index is being laid anew a miss says nothing.
+        // A miss is not conclusive while the index is being rebuilt.
         if ((before & 1) === 0 && s.indexSequence === before) break
         continue
       }
@@ -181,7 +194,7 @@ export class Announcer {
       else this.countsBefore()
       if (this.leave(k)) return
     }
-    this.nothing()
+    this.clearResult()
   }
 
   private countsBefore(): void {
@@ -192,7 +205,8 @@ export class Announcer {
   }
 
   /**
-   * peer_id of a peer by a handle from `handles`, as five words into `to`; false where details are not kept.
+   * Copies the peer_id for a handle from `handles` into `to`, as five words. Returns false if the table
+   * stores no peer details.
    */
   peerId(handle: number, to: Int32Array): boolean {
     const family = handle < 0 ? this.store.peers6 : this.store.peers4
@@ -202,7 +216,7 @@ export class Announcer {
     return true
   }
 
-  private nothing(): void {
+  private clearResult(): void {
     this.seeders = 0
     this.leechers = 0
     this.completed = 0
@@ -237,7 +251,10 @@ export class Announcer {
     return false
   }
 
-  /** The asker's unit in the set of its state, in the other set, or nowhere. */
+  /**
+   * The client's slot in the swarm, or -1. `meOther` is true if the slot is in the set of the opposite state
+   * (seeder or leecher).
+   */
   protected me = -1
   protected meOther = false
 
@@ -287,33 +304,33 @@ export class Announcer {
     const v6 = (words[at]! & IPV6) !== 0
     const family = v6 ? this.store.peers6 : this.store.peers4
     const tag = tagOf(family, this.me)
-    if (tag !== words[at + WORD_TAG] && (tag === 0 || !this.isMine(family, words, at))) return CHANGE
+    if (tag !== words[at + WORD_TAG] && (tag === 0 || !this.isSameClient(family, words, at))) return CHANGE
     const stamp = family.units[this.me * family.stride + family.keyLength]!
     const age = (this.control[C_BUCKET]! - stamp) & 0xffff
-    let what = NONE
+    let decision = NONE
     if (age !== 0) {
-      // In the last quarter of its life a peer is stored again rather than touched: a touch may be lost.
+      // A refresh can be lost, so commit a full change in the last quarter of the peer's lifetime.
       if (age * BUCKET_MS > this.control[C_SETTINGS + 1]! * 1500) return CHANGE
-      what = REFRESH
-      this.touch = touchOf(family, this.me)
+      decision = REFRESH
+      this.touch = refreshWordOf(family, this.me)
     }
     this.fill(k, words, at, want, families, out, o)
-    return what
+    return decision
   }
 
   /**
-   * Is the peer stored at the asker's address and port the asker, though it has another tag? aria2 draws a
-   * key for each announce; a client that is new says `started`. The old tag stays. (A peer stored without a
-   * tag gets one as soon as it has one to show.)
+   * True if the peer stored at the client's address and port is this client, although its tag differs. aria2
+   * sends a new key with every announce, whereas a new client sends `started`. The stored tag is kept. A peer
+   * stored without a tag is instead updated as soon as it sends one.
    */
-  private isMine(family: Family, words: Int32Array, at: number): boolean {
+  private isSameClient(family: Family, words: Int32Array, at: number): boolean {
     const { details } = family
     if (details.length === 0) return true
     for (let i = 0; i < 5; i++) if (details[this.me * 12 + i] !== words[at + WORD_DETAILS + i]) return false
     return true
   }
 
-  /** Counts and peers of one or both families. */
+  /** Writes the counts and the peers of one or both address families. */
   protected fill(
     k: number,
     words: Int32Array,
@@ -339,8 +356,8 @@ export class Announcer {
     if ((families & 1) !== 0) {
       w.me = v6 ? -1 : this.me
       w.tag = v6 ? this.ownTag(words, at) : 0
-      const most = e < 0 ? want : this.share(k, e, want)
-      d = w.write(s.peers4, this.torrents, k + T_LEECHERS, most, out, d)
+      const max4 = e < 0 ? want : this.ipv4Share(k, e, want)
+      d = w.write(s.peers4, this.torrents, k + T_LEECHERS, max4, out, d)
       this.count4 = ((d - o) / 3) | 0
     }
     if (e >= 0) {
@@ -352,14 +369,14 @@ export class Announcer {
     }
   }
 
-  /** The tag that the asker is stored with, or would be. */
+  /** Returns the tag that the client is stored with, or would be stored with. */
   private ownTag(words: Int32Array, at: number): number {
     const family = (words[at]! & IPV6) !== 0 ? this.store.peers6 : this.store.peers4
     return (this.me < 0 ? 0 : tagOf(family, this.me)) || words[at + WORD_TAG]!
   }
 
-  /** IPv4's part of an answer with both families. */
-  private share(k: number, e: number, want: number): number {
+  /** Returns how many IPv4 peers to include in a response with both families. */
+  private ipv4Share(k: number, e: number, want: number): number {
     const T = this.torrents
     const E = this.store.extensions
     const n4 = sizeOf(T[k + T_LEECHERS + 1]!) + sizeOf(T[k + T_SEEDERS + 1]!)
@@ -368,7 +385,7 @@ export class Announcer {
     return Math.max(want - n6, Math.ceil((want * n4) / (n4 + n6)))
   }
 
-  /** Does this asker come from outside, and must not see private addresses? */
+  /** True if private peers must be hidden from this client because its address is public. */
   private hidesPrivate(words: Int32Array, at: number): boolean {
     if (this.control[C_SETTINGS + 4] !== ALLOW_PRIVATE_AUTO) return false
     const kind =

@@ -1,16 +1,17 @@
-// Numbered batches in the log: only the next one of a member counts, also where the number goes round.
+// Tests batch deduplication: only a member's next batch number is applied, including when the number wraps
+// around.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Apply } from './apply.ts'
-import { BatchWriter, batchEntry, birthEntry } from './entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
 import { allocate, C_BATCHES, limitsFor } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { Store } from './store.ts'
 
 const MEMBER = 2 ** 40 + 5
 
-test('the next batch is taken and its repetition is not, through the whole circle of numbers', () => {
+test('applies the next batch and ignores duplicates and gaps across number wraparound', () => {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
   const taken: number[] = []
@@ -20,7 +21,7 @@ test('the next batch is taken and its repetition is not, through the whole circl
   })
   const clusterId = 'c'.repeat(32)
   log.apply(
-    birthEntry({ clusterId, hashSeed: 5, idKey: [1, 2], limits, settings: DEFAULT_SETTINGS, level: 1 }),
+    bootstrapEntry({ clusterId, hashSeed: 5, idKey: [1, 2], limits, settings: DEFAULT_SETTINGS, level: 1 }),
   )
   const writer = new BatchWriter(1024)
   const apply = (number: number): void => {

@@ -1,5 +1,6 @@
-// Log entry -> table. The only caller of the write side: same entries, same bytes, on every member. Peers
-// expire here, by the entry's time. Refuses: anything that two members could see differently.
+// The replicated state machine: applies committed log entries to the swarm table. It is the only writer, and
+// it is deterministic, so the same entries produce the same bytes on every member. Peers expire here too,
+// based on the time in the entries.
 
 import { type AccessList, changeAccess } from './access.ts'
 import { AWAY, IPV6, KIND_MASK, LEAVE, loggedWords } from './change.ts'
@@ -8,8 +9,8 @@ import type { CredentialChange } from './credential-entry.ts'
 import {
   ACCESS,
   BATCH,
-  BIRTH,
-  type Birth,
+  BOOTSTRAP,
+  type BootstrapRecord,
   CHANGES,
   CREDENTIAL,
   ENTRY_WORDS,
@@ -24,33 +25,33 @@ import {
   PART_WORDS,
   PUBLICATIONS,
   REPLACE,
+  RESTORE_CHUNK,
   SECTION_WORDS,
   SETTINGS,
-  SHEET,
 } from './entry.ts'
 import { sweep } from './expiry.ts'
 import { KEYED_FROM } from './hashing.ts'
-import { forgetHomes, heardFrom, leaveHome } from './homes.ts'
+import { closeSocketOwner, removeSocketOwners, renewSocketOwner } from './homes.ts'
 import { Issuing } from './issuing.ts'
 import {
   BATCH_MEMBERS,
   BUCKET_MS,
   C_BATCHES,
-  C_BIRTH,
+  C_BOOTSTRAP,
   C_BUCKET,
+  C_CLUSTER_VERSION,
   C_HASH_KEY,
   C_ID_KEYS,
   C_INDEX_LEVEL,
-  C_LEVEL,
   C_MAGIC,
   C_RESTORED,
   C_TIME,
   MAGIC,
 } from './layout.ts'
-import { LEVEL as KNOWN_LEVEL, LevelUnknown } from './level.ts'
+import { MAX_CLUSTER_VERSION as KNOWN_LEVEL, LevelUnknown } from './level.ts'
 import { changeNetworks } from './networks.ts'
 import { publicationWords } from './publications.ts'
-import { AHEAD_MOST, ReadAhead } from './read-ahead.ts'
+import { MAX_PREFETCH_BATCH, ReadAhead } from './read-ahead.ts'
 import { rehash } from './rehash.ts'
 import { replaceSwarms } from './replace.ts'
 import {
@@ -58,24 +59,27 @@ import {
   readSettings,
   type Settings,
   settingsAt,
-  settingsFault,
+  validateSettings,
   writeSettings,
 } from './settings.ts'
 import { Staging } from './staging.ts'
 import type { Store } from './store.ts'
 import { Table } from './table.ts'
 import { FIRST_LEVEL } from './torrent-index.ts'
-import { unpackTouches } from './touches.ts'
+import { unpackRefreshes } from './touches.ts'
 
-/** Cluster time moves at most this much an entry, milliseconds. */
+/** Maximum advance of cluster time per entry, in milliseconds. */
 export const MAX_STEP_MS = 2000
 
 export type ApplyEvents = {
-  /** A part of a batch was applied: the changes first, first + 1, ... of a producer of that member. */
+  /**
+   * Called when a part of a batch was applied. It holds `count` changes of one of the member's producers,
+   * numbered from `first`.
+   */
   part(member: number, incarnation: number, producer: number, first: number, count: number): void
-  /** A batch was taken, or refused because it is not the next of its member. */
+  /** Called for each batch. `taken` is false if it was ignored because it is not the member's next batch. */
   batch(member: number, incarnation: number, number: number, taken: boolean): void
-  /** For the event log; unsaid: there is none. */
+  /** Receives entries for the event log. If absent, they are dropped. */
   note?(note: Note): void
 }
 
@@ -87,10 +91,10 @@ export class Apply {
   private readonly issuing: Issuing
   private readonly ahead: ReadAhead
   private words = new Int32Array(1 << 18)
-  /** The same memory. */
+  /** A byte view of `words`. */
   private bytes = new Uint8Array(this.words.buffer)
 
-  /** `staging`: unsaid where no log is kept, and nothing can be restored. */
+  /** Omit `staging` if there is no log. Restores are then impossible. */
   constructor(store: Store, events: ApplyEvents, staging = new Staging(() => null)) {
     this.store = store
     this.staging = staging
@@ -98,12 +102,12 @@ export class Apply {
     this.issuing = new Issuing(store)
     this.ahead = new ReadAhead(store)
     this.events = events
-    if (store.control[C_MAGIC] === 0) markBorn(store)
+    if (store.control[C_MAGIC] === 0) initializeTable(store)
   }
 
   /**
-   * One committed entry. `data` may be a view into memory that moves: it is copied first. `index`: in this
-   * member's log.
+   * Applies one committed entry. `data` is copied first, so it may be a view of reused memory. `index` is the
+   * entry's index in this member's log.
    */
   apply(data: Uint8Array, index = 0): void {
     if (data.length < ENTRY_WORDS * 4) return // a new leader's empty entry
@@ -136,11 +140,11 @@ export class Apply {
         changeNetworks(this.store, OPERATIONS[w[3]!]!, w[4]! >>> 0, networks)
         break
       }
-      case BIRTH:
-        this.birth(jsonOf(w) as Birth)
+      case BOOTSTRAP:
+        this.bootstrap(jsonOf(w) as BootstrapRecord)
         break
       case LEVEL:
-        this.raise(jsonOf(w) as { level: number; hashKey?: HashKey })
+        this.raiseClusterVersion(jsonOf(w) as { level: number; hashKey?: HashKey })
         break
       case ID_KEY:
         this.idKey((jsonOf(w) as { key: [number, number] }).key)
@@ -151,7 +155,7 @@ export class Apply {
       case NOTE:
         this.events.note?.(jsonOf(w) as Note)
         break
-      case SHEET:
+      case RESTORE_CHUNK:
         this.staging.add(index, w, n, this.store.timeMs)
         break
       case REPLACE:
@@ -160,7 +164,8 @@ export class Apply {
   }
 
   /**
-   * Time is a counter in the log: it moves forward, a little an entry, and takes the silent peers with it.
+   * Advances cluster time, which is carried in the log and moves forward by a bounded step per entry, and
+   * expires inactive peers.
    */
   private advance(timeMs: number): void {
     const times = this.store.times
@@ -181,7 +186,7 @@ export class Apply {
       const incarnation = w[at + 2]!
       const number = w[at + 3]!
       const taken = this.isNext(member, incarnation, number)
-      if (taken) heardFrom(this.store, member, incarnation)
+      if (taken) renewSocketOwner(this.store, member, incarnation)
       if (taken) this.parts(w, at + SECTION_WORDS, w[at + 5]!, member, incarnation)
       else this.store.count('duplicate_batches')
       this.events.batch(member, incarnation, number, taken)
@@ -198,8 +203,8 @@ export class Apply {
       const count = w[at + 2]!
       const end = at + PART_WORDS + w[at + 3]!
       if (w[at]! >>> 16 === CHANGES) {
-        for (let o = at + PART_WORDS, i = 0; i < count; i += AHEAD_MOST)
-          o = this.changes(w, o, Math.min(count - i, AHEAD_MOST))
+        for (let o = at + PART_WORDS, i = 0; i < count; i += MAX_PREFETCH_BATCH)
+          o = this.changes(w, o, Math.min(count - i, MAX_PREFETCH_BATCH))
         this.events.part(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
       } else if (w[at]! >>> 16 === PUBLICATIONS) {
         for (let o = at + PART_WORDS, i = 0; i < count; i++) {
@@ -207,17 +212,17 @@ export class Apply {
           o += publicationWords(w[o]!)
         }
         this.events.part(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
-      } else unpackTouches(this.bytes, (at + PART_WORDS) * 4, end * 4, count, this.touches)
+      } else unpackRefreshes(this.bytes, (at + PART_WORDS) * 4, end * 4, count, this.applyRefreshes)
       at = end
     }
   }
 
-  private readonly touches = (words: Int32Array, count: number): void => {
+  private readonly applyRefreshes = (words: Int32Array, count: number): void => {
     this.ahead.forTouches(words, count)
     for (let i = 0; i < count; i++) this.table.touch(words[i]!)
   }
 
-  /** `count` logged records from w[from] on; returns where the next one begins. */
+  /** Applies `count` logged records starting at w[from]. Returns the offset after them. */
   private changes(w: Int32Array, from: number, count: number): number {
     const { table, ahead } = this
     let o = from
@@ -231,14 +236,15 @@ export class Apply {
     for (let i = 0; i < count; i++, o += loggedWords(w[o]!)) {
       const kind = w[o]! & KIND_MASK
       if (kind === LEAVE) table.leave(w, o)
-      else if (kind === AWAY) leaveHome(this.store, table.member, table.incarnation)
+      else if (kind === AWAY) closeSocketOwner(this.store, table.member, table.incarnation)
       else table.put(w, o, ahead.guesses[i]!)
     }
     return o
   }
 
   /**
-   * Batches of a member count only in order: an old join cannot come back after a leave. Numbers go round.
+   * True if this is the member's next batch, which is then recorded. Strict ordering keeps a duplicate join
+   * from undoing a later leave. Batch numbers wrap around.
    */
   private isNext(member: number, incarnation: number, number: number): boolean {
     const c = this.store.control
@@ -254,7 +260,7 @@ export class Apply {
     const fresh = incarnation > c[slot + 2]!
     if (fresh ? number !== 1 : incarnation !== c[slot + 2] || number !== ((c[slot + 3]! + 1) | 0))
       return false
-    // What is late of a member that was removed takes no place.
+    // Claim the slot only now, so that a late batch from a removed member does not occupy one.
     c[slot] = low
     c[slot + 1] = high
     c[slot + 2] = incarnation
@@ -262,7 +268,7 @@ export class Apply {
     return true
   }
 
-  /** The last batch of a member that was taken. */
+  /** Returns the last applied batch of a member. */
   lastBatch(member: number): { incarnation: number; number: number } {
     const c = this.store.control
     for (let at = C_BATCHES; at < C_BATCHES + BATCH_MEMBERS * 4; at += 4)
@@ -271,10 +277,10 @@ export class Apply {
     return { incarnation: 0, number: 0 }
   }
 
-  /** A member was removed for good: its place in the batch table is free. */
+  /** Frees the batch table slot and the WebSocket ownership of a permanently removed member. */
   forgetMember(member: number): void {
     const c = this.store.control
-    forgetHomes(this.store, member)
+    removeSocketOwners(this.store, member)
     const from = C_BATCHES
     for (let i = 0; i < BATCH_MEMBERS; i++) {
       const at = from + i * 4
@@ -287,39 +293,40 @@ export class Apply {
 
   private settings(change: Partial<Settings>): void {
     const next = settingsAt(this.store.level, { ...readSettings(this.store.control), ...change })
-    if (settingsFault(next) === null) writeSettings(this.store.control, next)
+    if (validateSettings(next) === null) writeSettings(this.store.control, next)
   }
 
-  private birth(birth: Birth): void {
+  private bootstrap(bootstrap: BootstrapRecord): void {
     const c = this.store.control
-    if (c[C_BIRTH + 6] !== 0) return
-    for (let i = 0; i < 4; i++) c[C_BIRTH + i] = Number.parseInt(birth.clusterId.slice(i * 8, i * 8 + 8), 16)
-    c[C_BIRTH + 5] = birth.hashSeed
-    c[C_BIRTH + 6] = 1
-    if (birth.level > KNOWN_LEVEL) throw new LevelUnknown(birth.level)
-    // The secret first: whoever sees the level reads it.
-    if (birth.hashKey !== undefined) c.set(birth.hashKey, C_HASH_KEY)
-    Atomics.store(c, C_LEVEL, birth.level)
-    c[C_ID_KEYS] = birth.idKey[0]
-    c[C_ID_KEYS + 1] = birth.idKey[1]
-    // A birth of an older version lacks what came later.
-    writeSettings(c, settingsAt(birth.level, { ...DEFAULT_SETTINGS, ...birth.settings }))
+    if (c[C_BOOTSTRAP + 6] !== 0) return
+    for (let i = 0; i < 4; i++)
+      c[C_BOOTSTRAP + i] = Number.parseInt(bootstrap.clusterId.slice(i * 8, i * 8 + 8), 16)
+    c[C_BOOTSTRAP + 5] = bootstrap.hashSeed
+    c[C_BOOTSTRAP + 6] = 1
+    if (bootstrap.level > KNOWN_LEVEL) throw new LevelUnknown(bootstrap.level)
+    // Write the hash key first, because readers use it as soon as they see the cluster version.
+    if (bootstrap.hashKey !== undefined) c.set(bootstrap.hashKey, C_HASH_KEY)
+    Atomics.store(c, C_CLUSTER_VERSION, bootstrap.level)
+    c[C_ID_KEYS] = bootstrap.idKey[0]
+    c[C_ID_KEYS + 1] = bootstrap.idKey[1]
+    // A bootstrap entry from an older release lacks newer settings.
+    writeSettings(c, settingsAt(bootstrap.level, { ...DEFAULT_SETTINGS, ...bootstrap.settings }))
     this.store.hashing.refresh()
   }
 
-  /** From here on the log is read by other rules. */
-  private raise({ level, hashKey }: { level: number; hashKey?: HashKey }): void {
+  /** Raises the cluster version. Later entries are interpreted by the new version's rules. */
+  private raiseClusterVersion({ level, hashKey }: { level: number; hashKey?: HashKey }): void {
     const c = this.store.control
-    if (level <= c[C_LEVEL]!) return
+    if (level <= c[C_CLUSTER_VERSION]!) return
     if (level > KNOWN_LEVEL) throw new LevelUnknown(level)
-    if (c[C_LEVEL]! >= KEYED_FROM) Atomics.store(c, C_LEVEL, level)
+    if (c[C_CLUSTER_VERSION]! >= KEYED_FROM) Atomics.store(c, C_CLUSTER_VERSION, level)
     else rehash(this.table, level, hashKey ?? [0, 0, 0, 0])
   }
 
-  /** The sheets that wait are in force, if they are those that are meant. */
-  private replace(sheets: number, low: number, high: number, onlyEmpty: boolean): void {
+  /** Replaces the swarms with the staged restore chunks, if they match the given ID and count. */
+  private replace(chunks: number, low: number, high: number, onlyEmpty: boolean): void {
     const { staging, store } = this
-    if (!staging.has(low, high, sheets)) return
+    if (!staging.has(low, high, chunks)) return
     if (!onlyEmpty || store.torrentCount === 0) {
       replaceSwarms(this.table, () => staging.read())
       store.control[C_RESTORED] = low
@@ -338,16 +345,16 @@ export class Apply {
   }
 }
 
-/** An empty table is one from here on. */
-export function markBorn(store: Store): void {
+/** Initializes the control words of an empty table. */
+export function initializeTable(store: Store): void {
   store.control[C_MAGIC] = MAGIC
   store.control[C_INDEX_LEVEL] = FIRST_LEVEL
 }
 
-/** The cluster's ID, 32 hexadecimal digits; '' before birth. */
+/** Returns the cluster ID as 32 hex digits, or '' before bootstrap. */
 export function clusterIdOf(store: Store): string {
-  if (store.control[C_BIRTH + 6] === 0) return ''
+  if (store.control[C_BOOTSTRAP + 6] === 0) return ''
   let id = ''
-  for (let i = 0; i < 4; i++) id += (store.control[C_BIRTH + i]! >>> 0).toString(16).padStart(8, '0')
+  for (let i = 0; i < 4; i++) id += (store.control[C_BOOTSTRAP + i]! >>> 0).toString(16).padStart(8, '0')
   return id
 }

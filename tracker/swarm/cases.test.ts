@@ -1,20 +1,26 @@
-// The swarm table as text cases: what a person would want to read about a tracker. One store a file;
-// commands:
+// Data-driven tests of the swarm table. Each file in testdata/ uses one store. Peers are printed sorted, so
+// the output is deterministic. Commands:
+//
 //   store interval=S peers=N torrents=N blocks=N [level=N] [details=on] [allow-private=auto|on|off]
-//                                 a new cluster (interval: the largest one)
-//   apply t=S                     lines: join | leave SWARM ADDRESS [left=N] [completed] [id=N] [peer-id=N];
-//                                 touch SWARM ADDRESS (id: the tag, of peer_id and key; peer-id: with details)
-//                                 of member=7 in its life=1; its browsers are @NAME; away: it has none any more
+//       Bootstraps a cluster. `interval` is the maximum interval and `level` the cluster version.
+//   apply t=S [member=N] [life=N]
+//       Applies the input lines as a batch of a member (default 7) in an incarnation (default 1):
+//         join | leave SWARM ADDRESS [left=N] [completed] [id=N] [peer-id=N]
+//         touch SWARM ADDRESS      refreshes the peer
+//         away                     the member has no WebSocket peers any more
+//       `id` is the tag (hash of peer_id and key), and `peer-id` adds peer details.
+//       The ADDRESS of a WebSocket peer is @NAME.
 //   publish SWARM name=TEXT [size=N] [files=N] [private] [token]
-//   published SWARM...            what stands
+//   published SWARM...
+//       Prints the stored publications.
 //   announce SWARM ADDRESS [left=N] [want=N] [started] [completed] [stopped] [id=N] [peer-id=N]
-//                                 what would be asked for, and the answer
+//       Prints the announce's classification and response, without applying it.
 //   scrape SWARM...
 //   tickets off|optional|required; ticket NAME [peers=N]; revoke NAME
-//                                 lines above with ticket=NAME [down=N] [up=N] [started] come with it
-//   counted                       what came by each ticket
+//       Manage passkeys. The lines above use one with ticket=NAME [down=N] [up=N] [started].
+//   counted
+//       Prints the accounting totals of each passkey.
 //   allow | deny replace|add|remove|off SWARM...
-// Refuses: randomness in what it prints; peers are sorted.
 
 import { test } from 'node:test'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
@@ -26,18 +32,18 @@ import {
   AWAY,
   COMPLETED,
   DETAILS,
+  HAS_PASSKEY,
   IPV6,
   LEAVE,
   PUT,
   SEEDER,
   STARTED,
-  TICKETED,
   WORD_DETAILS,
-  WORD_TICKET,
+  WORD_PASSKEY,
 } from './change.ts'
 import { addEntry, revokeEntry } from './credential-entry.ts'
 import { type Credential, credentialNamed, credentialsOf } from './credentials.ts'
-import { accessEntry, BatchWriter, batchEntry, birthEntry, settingsEntry } from './entry.ts'
+import { accessEntry, BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from './entry.ts'
 import { memberAt } from './homes.ts'
 import { allocate, limitsFor, PAGE } from './layout.ts'
 import { publicationRecord, readPublication } from './publications.ts'
@@ -45,7 +51,7 @@ import { DEFAULT_SETTINGS } from './settings.ts'
 import { Store } from './store.ts'
 import { WebAnnouncer, webRecord } from './web-announce.ts'
 
-const WHAT = ['none', 'refresh', 'change', 'denied', 'busy']
+const DECISION_NAMES = ['none', 'refresh', 'change', 'denied', 'busy']
 const WORDS = 24
 
 type Line = { readonly swarm: string; readonly address: string; readonly rest: readonly string[] }
@@ -53,7 +59,7 @@ type Line = { readonly swarm: string; readonly address: string; readonly rest: r
 const optionOf = (rest: readonly string[], key: string): string | undefined =>
   rest.find((r) => r.startsWith(`${key}=`))?.slice(key.length + 1)
 
-/** `10.0.0.1:6881` or `[fd00::1]:6881` into a record. */
+/** Writes an address such as `10.0.0.1:6881` or `[fd00::1]:6881` into a record. */
 function putAddress(text: string, words: Int32Array): void {
   const [, host, port] = /^\[?([^\]]+?)\]?:(\d+)$/.exec(text)!
   const raw = parseIPv4(host!) ?? parseIPv6(host!)!
@@ -65,7 +71,7 @@ function putAddress(text: string, words: Int32Array): void {
 
 const hashOf = (swarm: string): Int32Array => new Int32Array(5).fill(swarm.charCodeAt(0))
 
-/** A browser's peer_id: -NAME and zeros. */
+/** Returns the peer_id for a browser @NAME: "-NAME" padded with zeros. */
 const browser = (address: string): Uint8Array => Buffer.from(`-${address.slice(1)}`.padEnd(20, '\0'))
 
 function record(kind: number, line: Line): Int32Array {
@@ -97,12 +103,12 @@ class World {
   private store!: Store
   private apply!: Apply
   private announcer!: Announcer
-  /** Of each member's life. */
+  /** Last batch number of each member incarnation. */
   private batches = new Map<string, number>()
-  /** Whose entry comes next. */
+  /** The member that proposes the next entry. */
   private self = { id: 7, incarnation: 1 }
   private timeMs = 0
-  /** Of tickets, also of those that are revoked. */
+  /** Passkey numbers by name, including revoked passkeys. */
   private readonly numbers = new Map<string, number>()
   private readonly names = new Set<string>()
 
@@ -122,7 +128,7 @@ class World {
         this.apply.apply(settingsEntry({ tickets: c.words[0] as 'off' }))
         return ''
       case 'ticket':
-        return this.ticket(c)
+        return this.addPasskey(c)
       case 'revoke':
         this.apply.apply(revokeEntry({ kind: 'ticket', name: c.words[0]! }))
         return ''
@@ -167,12 +173,12 @@ class World {
     }
     const level = integerOption(c, 'level', 1)
     this.apply.apply(
-      birthEntry({ clusterId: '0'.repeat(32), hashSeed: 1, idKey: [1, 2], limits, settings, level }),
+      bootstrapEntry({ clusterId: '0'.repeat(32), hashSeed: 1, idKey: [1, 2], limits, settings, level }),
     )
     return 'ok'
   }
 
-  private ticket(c: Case): string {
+  private addPasskey(c: Case): string {
     const name = c.words[0]!
     const spare = new Uint8Array(64).fill(1)
     const peersMost = integerOption(c, 'peers', 0)
@@ -181,30 +187,30 @@ class World {
     return ''
   }
 
-  /** Puts ticket and amounts into a record. */
-  private withTicket(words: Int32Array, rest: readonly string[]): Int32Array {
+  /** Adds the passkey and the transfer totals to a record. */
+  private withPasskey(words: Int32Array, rest: readonly string[]): Int32Array {
     const name = optionOf(rest, 'ticket')
     if (name === undefined) return words
-    words[0]! |= TICKETED | DETAILS
+    words[0]! |= HAS_PASSKEY | DETAILS
     const view = new DataView(words.buffer)
     ;['down', 'left', 'up'].forEach((key, i) => {
       view.setBigUint64((WORD_DETAILS + 6 + 2 * i) * 4, BigInt(optionOf(rest, key) ?? 0))
     })
-    words[WORD_TICKET] = this.numbers.get(name)!
+    words[WORD_PASSKEY] = this.numbers.get(name)!
     return words
   }
 
   private publish(c: Case): string {
     const [swarm = '', ...flags] = c.words
     const before = this.store.counters()
-    const said = {
+    const metadata = {
       name: c.options.get('name') ?? '',
       sizeBytes: BigInt(c.options.get('size') ?? 0),
       ...{ pieceLengthBytes: 0, filesCount: integerOption(c, 'files', 0) },
       ...{ private: flags.includes('private'), byToken: flags.includes('token') },
     }
     const writer = this.begin()
-    writer.addPublications(0, [publicationRecord(new Uint8Array(hashOf(swarm).buffer), said)], 1)
+    writer.addPublications(0, [publicationRecord(new Uint8Array(hashOf(swarm).buffer), metadata)], 1)
     this.apply.apply(batchEntry(this.timeMs, [writer.bytes()]))
     return this.counted(before)
   }
@@ -225,7 +231,10 @@ class World {
       .join(' ')
   }
 
-  /** Cluster time moves two seconds an entry: as many empty ones come first as it takes. */
+  /**
+   * Runs the `apply` command. Cluster time advances by two seconds per entry, so empty entries are applied
+   * first as needed.
+   */
   private change(c: Case): string {
     const before = this.store.counters()
     const until = integerOption(c, 't', this.timeMs / 1000) * 1000
@@ -233,27 +242,27 @@ class World {
     while (this.timeMs + 2000 < until) this.entry((this.timeMs += 2000), [], [])
     this.timeMs = until
     const changes: Int32Array[] = []
-    const touches: number[] = []
+    const refreshes: number[] = []
     const swarms = new Set<string>()
     for (const text of c.input.split('\n').filter((l) => l !== '')) {
       if (text === 'away') changes.push(new Int32Array(WORDS).fill(AWAY, 0, 1))
       if (text === 'away') continue
       const [kind, swarm, address, ...rest] = text.split(' ') as [string, string, string]
       swarms.add(swarm)
-      const words = this.withTicket(record(kind === 'leave' ? LEAVE : PUT, { swarm, address, rest }), rest)
+      const words = this.withPasskey(record(kind === 'leave' ? LEAVE : PUT, { swarm, address, rest }), rest)
       if (kind !== 'touch') changes.push(words)
       else if (this.announcer.announce(words, 0, 0, 1, new Uint16Array(900), 0) === 1)
-        touches.push(this.announcer.touch)
+        refreshes.push(this.announcer.touch)
     }
     for (const s of swarms) this.names.add(s)
-    this.entry(this.timeMs, changes, touches)
+    this.entry(this.timeMs, changes, refreshes)
     const shown = swarms.size > 0 ? [...swarms] : [...this.names]
     return [...shown.map((s) => `${s} ${this.counts(s)}`), this.counted(before)]
       .filter((l) => l !== '')
       .join('\n')
   }
 
-  /** The next batch of the member at hand. */
+  /** Starts the current member's next batch. */
   private begin(): BatchWriter {
     const { id, incarnation } = this.self
     const number = (this.batches.get(`${id}/${incarnation}`) ?? 0) + 1
@@ -263,14 +272,14 @@ class World {
     return writer
   }
 
-  private entry(timeMs: number, changes: readonly Int32Array[], touches: readonly number[]): void {
+  private entry(timeMs: number, changes: readonly Int32Array[], refreshes: readonly number[]): void {
     const writer = this.begin()
     const words = new Int32Array(WORDS * Math.max(1, changes.length))
     changes.forEach((record, i) => {
       words.set(record, i * WORDS)
     })
     writer.addChanges(0, { words, at: (n) => n * WORDS }, 0, changes.length)
-    if (touches.length > 0) writer.addTouches(0, Int32Array.from(touches), touches.length)
+    if (refreshes.length > 0) writer.addTouches(0, Int32Array.from(refreshes), refreshes.length)
     this.apply.apply(batchEntry(timeMs, [writer.bytes()]))
   }
 
@@ -280,12 +289,15 @@ class World {
     return `seeders=${a.seeders} leechers=${a.leechers} completed=${a.completed}`
   }
 
-  /** A browser's announce at a member: what it asks for, and who may get its offers, and where. */
-  private ask(c: Case, words: Int32Array): string {
+  /**
+   * Runs a WebSocket announce on a member. Prints its classification, and the peers that can receive its
+   * offers with the members they are connected to.
+   */
+  private announceBrowser(c: Case, words: Int32Array): string {
     const self = { id: integerOption(c, 'member', 7), incarnation: integerOption(c, 'life', 1) }
     const a = new WebAnnouncer(this.store, 1, self)
     const what = a.ask(words, integerOption(c, 'want', 10))
-    if (what >= 2) return WHAT[what]!
+    if (what >= 2) return DECISION_NAMES[what]!
     const found = Array.from({ length: a.found }, (_, i) => {
       const name = Buffer.from(a.peerIds.subarray(i * 20 + 1, i * 20 + 20))
         .toString()
@@ -293,7 +305,7 @@ class World {
       const bits = [...Array(16).keys()].map((bit) => a.homes[i]! & (1 << bit)).filter((bit) => bit !== 0)
       return `@${name} at ${bits.map((bit) => memberAt(this.store, bit)).join()}`
     })
-    return [`${WHAT[what]} seeders=${a.seeders} leechers=${a.leechers}`, ...found.sort()].join('\n')
+    return [`${DECISION_NAMES[what]} seeders=${a.seeders} leechers=${a.leechers}`, ...found.sort()].join('\n')
   }
 
   private announce(c: Case): string {
@@ -301,12 +313,12 @@ class World {
     const rest = [...flags]
     for (const [key, value] of c.options) rest.push(`${key}=${value}`)
     const kind = rest.includes('stopped') ? LEAVE : PUT
-    const words = this.withTicket(record(kind, { swarm, address, rest }), rest)
-    if (address.startsWith('@')) return this.ask(c, words)
+    const words = this.withPasskey(record(kind, { swarm, address, rest }), rest)
+    if (address.startsWith('@')) return this.announceBrowser(c, words)
     const out = new Uint16Array(4000)
     const a = this.announcer
     const what = a.announce(words, 0, integerOption(c, 'want', 50), 3, out, 0)
-    if (what >= 2) return WHAT[what]!
+    if (what >= 2) return DECISION_NAMES[what]!
     const bytes = new Uint8Array(out.buffer)
     const four = Array.from({ length: a.count4 }, (_, i) => {
       const b = bytes.subarray(i * 6, i * 6 + 6)
@@ -319,7 +331,7 @@ class World {
       return `[${halves.join(':')}]:${(b[16]! << 8) | b[17]!}`
     })
     return [
-      `${WHAT[what]} seeders=${a.seeders} leechers=${a.leechers}`,
+      `${DECISION_NAMES[what]} seeders=${a.seeders} leechers=${a.leechers}`,
       ...[...four.sort(), ...six.sort()],
     ].join('\n')
   }

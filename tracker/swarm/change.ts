@@ -1,71 +1,87 @@
-// A change as a fixed record of 32-bit words: what a front end asks for, what the ring carries, and
-// (compacted) what the log keeps. Addresses, ports, hashes and IDs are raw: the network's bytes as they lie
-// in memory. Refuses: to judge a change; that is announce.ts before the log and apply.ts after it.
+// The change record: one peer update as a fixed sequence of 32-bit words. Front ends build it, a ring carries
+// it to the replica thread, and the log stores it in compact form. Addresses, ports, hashes and IDs stay in
+// network byte order. announce.ts classifies a record before it is logged, and apply.ts applies it
+// afterwards.
 //
-// Record in the ring (RECORD_WORDS = 24, threads/ring.ts):
-//   word 0      kind (bits 0-2), flags (bits 3-9), port (bits 16-31); STARTED is logged only with TICKETED
+// Layout in the ring (RECORD_WORDS = 24, threads/ring.ts):
+//   word 0      kind (bits 0-2), flags (bits 3-9), port (bits 16-31)
 //   word 1-4    address: IPv4 in word 1, IPv6 in words 1-4
 //   word 5-9    info_hash
-//   word 10     tag: 32-bit hash of (peer_id, key), 0 without key
-//   word 11-15  peer_id     | only with DETAILS
-//   word 16     key         |
-//   word 17-18  downloaded  | each 64 bits, big-endian as it came
-//   word 19-20  left        |
-//   word 21-22  uploaded    |
-//   word 23     number of the ticket or key that came with it (credentials.ts) | only with TICKETED
-// With WEB (and IPV6) address and port are the last 18 bytes of the peer_id, the tag its first two.
+//   word 10     tag: 32-bit hash of (peer_id, key), 0 if there is no key
+//   word 11-15  peer_id                           (only with DETAILS)
+//   word 16     key                               (only with DETAILS)
+//   word 17-18  downloaded, 64 bits, big-endian   (only with DETAILS)
+//   word 19-20  left, 64 bits, big-endian         (only with DETAILS)
+//   word 21-22  uploaded, 64 bits, big-endian     (only with DETAILS)
+//   word 23     number of the passkey or client key, see credentials.ts (only with HAS_PASSKEY)
+//
+// STARTED is logged only together with HAS_PASSKEY. A record with WEB also has IPV6. Its address and port are
+// then the last 18 bytes of the peer_id, and its tag is the first two.
 
-/** The peer is here with this state: a join, a completion, a move, a new identity, or a refresh in full. */
+/**
+ * Stores the peer with the given state. Used for a join, a completion, a move, a new identity or a full
+ * refresh.
+ */
 export const PUT = 1
-/** The peer says goodbye (event `stopped`). */
+/** Removes the peer (event `stopped`). */
 export const LEAVE = 2
-/** All browsers of the member whose batch this is are gone. From level 3 on; nothing but word 0 counts. */
+/**
+ * Removes all WebSocket peers of the member that proposed the batch. Only word 0 is used. Requires cluster
+ * version 3.
+ */
 export const AWAY = 3
 
 export const KIND_MASK = 7
-/** Bit flags of word 0. */
+/** SEEDER and the following constants are bit flags of word 0. */
 export const SEEDER = 8
-/** Event `completed` (BEP 3). */
+/** The announce has event `completed` (BEP 3). */
 export const COMPLETED = 16
 export const IPV6 = 32
-/** Words 11-22 are there. */
+/** Words 11-22 are present. */
 export const DETAILS = 64
-/** Event `started`: for front ends (`bearsEvent`), and for the accounts of tickets (accounts.ts). */
+/**
+ * The announce has event `started`. Used by front ends (`hasEvent`) and by passkey accounting (accounts.ts).
+ */
 export const STARTED = 128
-/** A browser: it has no address, and is at the member whose batch this is. From level 3 on. */
+/**
+ * The peer is a WebSocket client. It has no address and is connected to the member that proposed the batch.
+ * Requires cluster version 3.
+ */
 export const WEB = 256
-/** It came with a ticket, whose bytes are counted: DETAILS are there, too. From level 4 on. */
-export const TICKETED = 512
+/**
+ * The announce has a passkey, to which its traffic is accounted. Implies DETAILS. Requires cluster version 4.
+ */
+export const HAS_PASSKEY = 512
 
 export const WORD_ADDRESS = 1
 export const WORD_HASH = 5
 export const WORD_TAG = 10
 export const WORD_DETAILS = 11
 export const DETAIL_WORDS = 12
-export const WORD_TICKET = 23
+export const WORD_PASSKEY = 23
 
 /**
- * Does the announce say that something has happened? Then it is a change, whatever the table here says: that
- * may be behind what this client was told elsewhere a moment ago.
+ * True if the announce has an event. It must then be committed whatever the local table says, because that
+ * table may lag behind a response that another replica has just sent to this client.
  */
-export const bearsEvent = (word0: number): boolean =>
+export const hasEvent = (word0: number): boolean =>
   (word0 & (COMPLETED | STARTED)) !== 0 || (word0 & KIND_MASK) === LEAVE
 
 /**
- * Words a record takes in the log: [word 0, address 1 or 4, info_hash 5, tag 1, details 0 or 12, ticket 0 or
- * 1].
+ * Returns the size of a record in the log, in words: word 0, address (1 or 4), info_hash (5), tag (1),
+ * details (0 or 12) and passkey number (0 or 1).
  */
 export const loggedWords = (word0: number): number =>
   7 +
   ((word0 & IPV6) !== 0 ? 4 : 1) +
   ((word0 & DETAILS) !== 0 ? DETAIL_WORDS : 0) +
-  ((word0 & TICKETED) !== 0 ? 1 : 0)
+  ((word0 & HAS_PASSKEY) !== 0 ? 1 : 0)
 
-/** Copies a ring record to its logged form; returns the words written. */
+/** Copies a ring record into its compact log form. Returns the number of words written. */
 export function compact(from: Int32Array, at: number, to: Int32Array, out: number): number {
   const word0 = from[at]!
   let o = out
-  to[o++] = (word0 & TICKETED) !== 0 ? word0 : word0 & ~STARTED
+  to[o++] = (word0 & HAS_PASSKEY) !== 0 ? word0 : word0 & ~STARTED
   to[o++] = from[at + 1]!
   if ((word0 & IPV6) !== 0) {
     to[o++] = from[at + 2]!
@@ -74,14 +90,14 @@ export function compact(from: Int32Array, at: number, to: Int32Array, out: numbe
   }
   for (let i = WORD_HASH; i <= WORD_TAG; i++) to[o++] = from[at + i]!
   if ((word0 & DETAILS) !== 0) for (let i = 0; i < DETAIL_WORDS; i++) to[o++] = from[at + WORD_DETAILS + i]!
-  if ((word0 & TICKETED) !== 0) to[o++] = from[at + WORD_TICKET]!
+  if ((word0 & HAS_PASSKEY) !== 0) to[o++] = from[at + WORD_PASSKEY]!
   return o - out
 }
 
 /**
- * The 32-bit tag of a peer's identity: a mix of peer_id (five words) and key; 0 when the key is 0, never 0
- * otherwise. Two addresses with one tag are one client seen twice (IPv4 and IPv6), or one that has moved
- * (same family and port).
+ * Returns a peer's identity tag: a 32-bit hash of its peer_id (five words) and key. It is 0 exactly if the
+ * key is 0. Two addresses with the same tag are one dual-stack client (IPv4 and IPv6), or one client that has
+ * moved (same family and port).
  */
 export function peerTag(p0: number, p1: number, p2: number, p3: number, p4: number, key: number): number {
   if (key === 0) return 0

@@ -1,18 +1,18 @@
-// Readers beside the writer, in real threads: no answer ever shows a half-written swarm.
+// Runs reader threads concurrently with the writer and checks that no response shows a partly written swarm.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { Apply } from './apply.ts'
 import { LEAVE, PUT, SEEDER } from './change.ts'
-import { BatchWriter, batchEntry, birthEntry } from './entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
 import { allocate, limitsFor, type StoreBuffers } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { Store } from './store.ts'
 
 /**
- * Peer n has address 1.(low n).(high n).0 and port n: a torn read shows as an address that does not fit its
- * port.
+ * Source of the reader thread. Peer n has address 1.(low byte of n).(high byte of n).0 and port n, so a torn
+ * read shows up as an address that does not match its port.
  */
 const READER = `
 import { parentPort, workerData } from 'node:worker_threads'
@@ -49,7 +49,7 @@ async function race(ordered: boolean): Promise<void> {
   const apply = new Apply(store, { part: () => {}, batch: () => {} })
   const idKey = [1, 2] as const
   apply.apply(
-    birthEntry({
+    bootstrapEntry({
       clusterId: '0'.repeat(32),
       hashSeed: 1,
       idKey,
@@ -90,5 +90,5 @@ async function race(ordered: boolean): Promise<void> {
   }
 }
 
-test('answers read while the table changes are never torn', () => race(true))
-test('the same where readers take the lock', () => race(false))
+test('concurrent reads are never torn with the seqlock', () => race(true))
+test('concurrent reads are never torn when readers take the lock', () => race(false))

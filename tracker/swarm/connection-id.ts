@@ -1,21 +1,24 @@
-// BEP 15 connection IDs of a cluster: stateless, a keyed hash of the asker's address and a window of cluster
-// time. The keys are replicated, so an ID from one member is good at every other and through a change of
-// leader. One may be lent while there is no lease: without a leader the window stands still, and for a member
-// that is cut off it stands still for longer than for the others. Refuses: to know the wall clock.
+// Stateless BEP 15 connection IDs. An ID is a keyed hash of the client's address and a window of cluster
+// time. The keys are replicated, so an ID from one member is valid on all others and across leader changes.
+// IDs can also be issued provisionally, without a lease. They need special handling, because the window
+// stands still while there is no leader, and on a partitioned member it later jumps ahead.
 //
-// ID, as two words in packet order: HalfSipHash-1-3 (Aumasson, Bernstein) of address and window; 24 further
-// bits of the same state, then the window's low 8 bits.
+// An ID is two words in packet order. The first is the HalfSipHash-1-3 (Aumasson and Bernstein) of address
+// and window. The second holds 24 more bits of the same hash state and the low 8 bits of the window.
 
 import { C_ID_KEYS, C_TIME } from './layout.ts'
 import type { Store } from './store.ts'
 
-/** Milliseconds of cluster time a window. */
+/** Length of a window, in milliseconds of cluster time. */
 export const WINDOW_MS = 120_000
 
-/** An ID that was lent is good for this long where it was, however far the window moves, milliseconds. */
-const LENT_MS = WINDOW_MS
+/**
+ * How long a provisional ID stays valid on the member that issued it, however far the window moves, in
+ * milliseconds.
+ */
+const PROVISIONAL_MS = WINDOW_MS
 
-/** Words at C_ID_KEYS: current key 2, previous key 2, first window of the current key. */
+/** Words at C_ID_KEYS: the current key (2), the previous key (2), and the first window of the current key. */
 export const ID_KEY_WORDS = 5
 
 export class ConnectionIds {
@@ -30,9 +33,9 @@ export class ConnectionIds {
   private old1 = 0
   private since = 0
   private nowMs = 0
-  /** The window that was lent last, and until when its IDs are taken. */
-  private lentWindow = 0
-  private lentUntilMs = Number.NEGATIVE_INFINITY
+  /** The window of the most recent provisional IDs, and the time until which they are accepted. */
+  private provisionalWindow = 0
+  private provisionalUntilMs = Number.NEGATIVE_INFINITY
 
   constructor(store: Store) {
     this.store = store
@@ -40,8 +43,8 @@ export class ConnectionIds {
   }
 
   /**
-   * Reads window and keys; once a batch. `graceWindows`: older windows taken beyond the previous one.
-   * `nowMs`: of any clock that goes on.
+   * Reloads the window and the keys. Call once per batch. `graceWindows` is how many windows older than the
+   * previous one are also accepted. `nowMs` comes from any monotonic clock.
    */
   refresh(graceWindows: number, nowMs = 0): void {
     const c = this.store.control
@@ -55,29 +58,32 @@ export class ConnectionIds {
     this.since = c[C_ID_KEYS + 4]!
   }
 
-  /** There is a key: the cluster's birth is known here. */
+  /** True once there is a key, which means that this member has applied the bootstrap entry. */
   get known(): boolean {
     return (this.k0 | this.k1) !== 0
   }
 
-  /** IDs are given out now although no lease holds. */
+  /** Records that provisional IDs are being issued without a lease. */
   lend(): void {
-    this.lentWindow = this.window
-    this.lentUntilMs = this.nowMs + LENT_MS
+    this.provisionalWindow = this.window
+    this.provisionalUntilMs = this.nowMs + PROVISIONAL_MS
   }
 
-  /** The ID of an address in the current window, into `lo` and `hi`. */
+  /** Computes the ID for an address in the current window and stores it in `lo` and `hi`. */
   make(a0: number, a1: number, a2: number, a3: number): void {
     this.hash(this.window, a0, a1, a2, a3)
   }
 
-  /** Was this ID made for this address in the current, the next, the previous or a window of grace? */
+  /**
+   * True if the ID was issued for this address in the next, the current, the previous or a grace window, or
+   * is a valid provisional ID.
+   */
   check(lo: number, hi: number, a0: number, a1: number, a2: number, a3: number): boolean {
     const behind = ((this.window + 1) & 0xff) - ((hi >>> 24) & 0xff)
-    let age = (behind & 0xff) - 1 // -1: the next window, 0: this one, 1: the previous
+    let age = (behind & 0xff) - 1 // -1: next window, 0: current, 1: previous
     if (age > this.grace + 1) {
-      if (this.nowMs > this.lentUntilMs || hi >>> 24 !== (this.lentWindow & 0xff)) return false
-      age = this.window - this.lentWindow
+      if (this.nowMs > this.provisionalUntilMs || hi >>> 24 !== (this.provisionalWindow & 0xff)) return false
+      age = this.window - this.provisionalWindow
     }
     const l = this.lo
     const h = this.hi
@@ -88,7 +94,7 @@ export class ConnectionIds {
     return good
   }
 
-  /** `hash` of an IPv4 address, written out as `Hashing.five` is: every datagram but a connect needs it. */
+  /** `hash` for an IPv4 address, unrolled like `Hashing.five` because almost every datagram needs it. */
   // biome-ignore format: a round is four lines, for eyes that compare them
   private hash4(window: number, address: number): void {
     const fresh = window >= this.since

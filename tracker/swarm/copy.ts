@@ -1,7 +1,7 @@
-// A table as if it had been filled anew, under another secret: torrents in the order in which they came, the
-// peers of a set and the entries of a list sorted, no trace of how they lay before or of what has gone. For
-// files that leave the cluster, and for what comes of them. Browsers stay behind: they are at this cluster's
-// sockets. Refuses: a table that is in use, of either side.
+// Copies a table into canonical form under another hash key, for backups and for the tables restored from
+// them. Torrents keep their order, peers and list entries are sorted, and nothing reveals the old layout or
+// deleted data. WebSocket peers are not copied, because they belong to this cluster's connections. Neither
+// table may be in use.
 
 import { ALLOW, accessEntries, accessState, changeAccess, DENY } from './access.ts'
 import { Accounting } from './accounting.ts'
@@ -10,21 +10,21 @@ import { copyCredentials } from './issuing.ts'
 import {
   C_ACCESS,
   C_BATCHES,
-  C_BIRTH,
+  C_BOOTSTRAP,
   C_BUCKET,
+  C_CLUSTER_VERSION,
   C_COUNTERS,
   C_DIRECTORY_FREE,
   C_FURTHER_COUNTERS,
   C_HASH_KEY,
-  C_LEVEL,
   C_SETTINGS,
   C_TIME,
   C_TORRENT_TOP,
   C_TORRENTS,
   CONTROL_WORDS,
+  E_DUAL_STACK_LEECHERS,
+  E_DUAL_STACK_SEEDERS,
   E_SEEDERS,
-  E_TWIN_LEECHERS,
-  E_TWIN_SEEDERS,
   RECORD,
   T_COMPLETED,
   T_EMPTY_SINCE,
@@ -41,11 +41,15 @@ import type { Store } from './store.ts'
 import { insertIndex } from './torrent-index.ts'
 import { countPairs, indexTags } from './twins.ts'
 
-/** What hashes the copy. */
-export type Secret = { readonly level: number; readonly seed: number; readonly key: readonly number[] }
+/** The cluster version, hash seed and hash key of the copy. */
+export type HashParameters = {
+  readonly level: number
+  readonly seed: number
+  readonly key: readonly number[]
+}
 
-/** Fills `to`, an empty table of the same capacity in which nothing was applied but for its birth mark. */
-export function copyTable(from: Store, to: Store, secret: Secret): void {
+/** Copies `from` into `to`, which must have the same capacity and be initialized but otherwise empty. */
+export function copyTable(from: Store, to: Store, secret: HashParameters): void {
   const a = from.control
   const b = to.control
   const copy = (at: number, end: number): void => b.set(a.subarray(at, end), at)
@@ -54,9 +58,9 @@ export function copyTable(from: Store, to: Store, secret: Secret): void {
   copy(C_COUNTERS, C_DIRECTORY_FREE)
   copy(C_FURTHER_COUNTERS, CONTROL_WORDS)
   copy(C_BATCHES, C_HASH_KEY)
-  b[C_BIRTH + 5] = secret.seed
+  b[C_BOOTSTRAP + 5] = secret.seed
   b.set(secret.key, C_HASH_KEY)
-  b[C_LEVEL] = secret.level
+  b[C_CLUSTER_VERSION] = secret.level
   to.hashing.refresh()
   copyCredentials(from, to)
   new Accounting(to).copyFrom(from)
@@ -86,7 +90,8 @@ function copySwarm(from: Store, to: Store, k: number): void {
     const E = to.extensions
     lost += copySet(from.peers6, from.extensions, e, to.peers6, E, own)
     lost += copySet(from.peers6, from.extensions, e + E_SEEDERS, to.peers6, E, own + E_SEEDERS)
-    for (const word of [E_TWIN_LEECHERS, E_TWIN_SEEDERS]) E[own + word] = from.extensions[e + word]!
+    for (const word of [E_DUAL_STACK_LEECHERS, E_DUAL_STACK_SEEDERS])
+      E[own + word] = from.extensions[e + word]!
     if ((from.torrents[k + T_FLAGS]! & TAGGED) !== 0) indexTags(to, at)
   }
   if (lost > 0) countPairs(to, at)
@@ -94,7 +99,10 @@ function copySwarm(from: Store, to: Store, k: number): void {
   if (onlyBrowsers) T[at + T_EMPTY_SINCE] = to.control[C_BUCKET]! | 0x10000
 }
 
-/** Returns how many peers found no room: another secret may need a page more. */
+/**
+ * Copies one peer set in sorted order. Returns the number of peers that did not fit, since another hash key
+ * may need more pages.
+ */
 function copySet(
   family: Family,
   set: Int32Array,

@@ -1,14 +1,17 @@
-// What the log says of credentials: a new one, one that is revoked, a new key for tickets. JSON, since it is
-// rare. Secrets are drawn by whoever proposes, so that every member has the same. Refuses: names that nobody
-// could type.
+// Log entries that add or revoke a credential, or rotate the passkey signing key. They are rare, so they use
+// JSON. The proposer generates the secrets, so that every member applies the same ones. Rejects names that
+// are empty, too long or not printable.
 
-import { CREDENTIAL_NAME_BYTES, type CredentialKind, type Role } from './credentials.ts'
+import { type CredentialKind, MAX_CREDENTIAL_NAME_BYTES, type Role } from './credentials.ts'
 import { CREDENTIAL, jsonEntry } from './entry.ts'
 
-/** Each new one of them is looked for among all. */
-const PEERS_MOST = 1000
+/**
+ * Upper bound on a passkey's peer limit. Admitting a new peer scans all of the passkey's peers in the
+ * torrent.
+ */
+const MAX_PEER_LIMIT = 1000
 
-/** Bytes are hexadecimal. */
+/** The JSON payload of a credential entry. Byte strings are in hex. */
 export type CredentialChange =
   | {
       readonly do: 'add'
@@ -29,60 +32,69 @@ export type CredentialChange =
 export type NewCredential = {
   readonly kind: CredentialKind
   readonly name: string
-  /** 20 bytes: a ticket for this torrent alone. */
+  /** Restricts a passkey to the torrent with this 20-byte info_hash. */
   readonly infoHash?: Uint8Array | null
-  /** Of a token, with its SHA-256. */
+  /** The role of a token. `tokenHash` is the token's SHA-256. */
   readonly role?: Role
   readonly tokenHash?: Uint8Array
-  /** Unix time; 0: never. */
+  /** Unix time of expiry, or 0 for never. */
   readonly expirySeconds?: number
-  /** Clients at once in each torrent; 0: any number. */
+  /** Maximum number of concurrent clients per torrent, or 0 for no limit. */
   readonly peersMost?: number
   readonly madeSeconds: number
-  /** A random number of 32 bits: by it the proposer knows its own. */
+  /** A random 32-bit number by which the proposer recognizes its own credential. */
   readonly mark: number
-  /** 64 random bytes: the cluster's keys, if it has none yet. */
+  /** 64 random bytes, which become the cluster's signing keys if it has none yet. */
   readonly spare: Uint8Array
 }
 
 const hex = (bytes: Uint8Array | null | undefined): string => Buffer.from(bytes ?? []).toString('hex')
 
-/** Why it cannot be added, as a sentence; null: it can. */
-export function credentialFault(wish: Omit<NewCredential, 'madeSeconds' | 'mark' | 'spare'>): string | null {
-  const { name, kind } = wish
+/** Validates a new credential. Returns an error message, or null if it is valid. */
+export function validateCredential(
+  credential: Omit<NewCredential, 'madeSeconds' | 'mark' | 'spare'>,
+): string | null {
+  const { name, kind } = credential
   const bytes = new TextEncoder().encode(name).length
   if (bytes === 0) return `a ${kind} needs a name`
-  if (bytes > CREDENTIAL_NAME_BYTES)
-    return `the name '${name}' has ${bytes} bytes: the longest has ${CREDENTIAL_NAME_BYTES}`
+  if (bytes > MAX_CREDENTIAL_NAME_BYTES)
+    return `the name '${name}' has ${bytes} bytes: the longest has ${MAX_CREDENTIAL_NAME_BYTES}`
   if (/[\p{C}\p{Zl}\p{Zp}]|^\s|\s$/u.test(name))
     return `the name ${JSON.stringify(name)} has control characters, or spaces at its ends`
-  if (kind === 'token' && (wish.role === undefined || wish.tokenHash?.length !== 32))
+  if (kind === 'token' && (credential.role === undefined || credential.tokenHash?.length !== 32))
     return 'a token needs a role'
-  if (wish.infoHash != null && (kind !== 'ticket' || wish.infoHash.length !== 20))
+  if (credential.infoHash != null && (kind !== 'ticket' || credential.infoHash.length !== 20))
     return 'only a ticket is for one torrent, and by an info_hash of 20 bytes'
-  if (!isCount(wish.expirySeconds ?? 0))
+  if (!isCount(credential.expirySeconds ?? 0))
     return `a ${kind} ends before 2106-02-07, or never: say no time of expiry for that`
-  if (!isCount(wish.peersMost ?? 0) || (wish.peersMost ?? 0) > PEERS_MOST)
-    return `${wish.peersMost} peers at once: at most ${PEERS_MOST}, or 0 for any number`
+  if (!isCount(credential.peersMost ?? 0) || (credential.peersMost ?? 0) > MAX_PEER_LIMIT)
+    return `${credential.peersMost} peers at once: at most ${MAX_PEER_LIMIT}, or 0 for any number`
   return null
 }
 
 const isCount = (n: number): boolean => Number.isInteger(n) && n >= 0 && n <= 0xffffffff
 
-/** Throws RangeError with `credentialFault`. */
-export function addEntry(wish: NewCredential): Uint8Array {
-  const fault = credentialFault(wish)
-  if (fault !== null) throw new RangeError(fault)
-  const { kind, name, role = '' as const, expirySeconds = 0, peersMost = 0, madeSeconds, mark } = wish
-  const [infoHash, tokenHash, spare] = [hex(wish.infoHash), hex(wish.tokenHash), hex(wish.spare)]
-  const said = { kind, name, infoHash, role, tokenHash, expirySeconds, peersMost, madeSeconds, mark, spare }
-  return entryOf({ do: 'add', ...said })
+/** Returns the entry that adds a credential. Throws a RangeError if the credential is invalid. */
+export function addEntry(credential: NewCredential): Uint8Array {
+  const error = validateCredential(credential)
+  if (error !== null) throw new RangeError(error)
+  const { kind, name, role = '' as const, expirySeconds = 0, peersMost = 0, madeSeconds, mark } = credential
+  const [infoHash, tokenHash, spare] = [
+    hex(credential.infoHash),
+    hex(credential.tokenHash),
+    hex(credential.spare),
+  ]
+  const fields = { kind, name, infoHash, role, tokenHash, expirySeconds, peersMost, madeSeconds, mark, spare }
+  return entryOf({ do: 'add', ...fields })
 }
 
-export const revokeEntry = (wish: { kind: CredentialKind; name: string }): Uint8Array =>
-  entryOf({ do: 'revoke', kind: wish.kind, name: wish.name })
+export const revokeEntry = (credential: { kind: CredentialKind; name: string }): Uint8Array =>
+  entryOf({ do: 'revoke', kind: credential.kind, name: credential.name })
 
-/** `key`: 32 random bytes. Tickets of the key before it stay valid until the next rotation. */
+/**
+ * Returns the entry that rotates the passkey signing key to `key` (32 random bytes). Passkeys signed with the
+ * previous key stay valid until the next rotation.
+ */
 export const rotateEntry = ({ key }: { key: Uint8Array }): Uint8Array =>
   entryOf({ do: 'rotate', key: hex(key) })
 

@@ -1,50 +1,51 @@
-// Credentials through the log: what is found, by which number, and what leaves the cluster.
+// Tests credentials through the state machine: lookups, numbering, key rotation, and what snapshots and
+// backups contain.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Apply } from './apply.ts'
 import {
   addEntry,
-  credentialFault,
   type NewCredential,
   revokeEntry,
   rotateEntry,
+  validateCredential,
 } from './credential-entry.ts'
 import {
-  CredentialLook,
+  CredentialLookup,
   credentialKeys,
   credentialNamed,
   credentialNumbered,
   credentialsOf,
   credentialsRevision,
+  passkeyMode,
   R_NUMBER,
-  ticketMode,
 } from './credentials.ts'
-import { birthEntry, levelEntry, settingsEntry } from './entry.ts'
+import { bootstrapEntry, clusterVersionEntry, settingsEntry } from './entry.ts'
 import { allocate, limitsFor } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { digest, Restorer, takeSnapshot } from './snapshot.ts'
-import { relaid, withoutKeys } from './snapshot-keys.ts'
+import { rehashSnapshot, withoutKeys } from './snapshot-keys.ts'
 import { Store } from './store.ts'
 
 const LIMITS = limitsFor(32 << 20, false)
-const NOTHING = { part() {}, batch() {} }
+const NO_EVENTS = { part() {}, batch() {} }
 const bytes = (length: number, byte: number): Uint8Array => new Uint8Array(length).fill(byte)
 
-function world(level = 4) {
+function setUp(level = 4) {
   const store = new Store(allocate(LIMITS, true))
-  const apply = new Apply(store, NOTHING)
+  const apply = new Apply(store, NO_EVENTS)
   const own = { clusterId: 'ab'.repeat(16), hashSeed: 5, hashKey: [1, 2, 3, 4] as const, level }
-  apply.apply(birthEntry({ ...own, idKey: [11, 22], limits: LIMITS, settings: DEFAULT_SETTINGS }))
-  const add = (wish: Partial<NewCredential> & { name: string }): void =>
+  apply.apply(bootstrapEntry({ ...own, idKey: [11, 22], limits: LIMITS, settings: DEFAULT_SETTINGS }))
+  const add = (fields: Partial<NewCredential> & { name: string }): void =>
     apply.apply(
-      addEntry({ kind: 'ticket', madeSeconds: 1_700_000_000, mark: 7, spare: bytes(64, 9), ...wish }),
+      addEntry({ kind: 'ticket', madeSeconds: 1_700_000_000, mark: 7, spare: bytes(64, 9), ...fields }),
     )
   return { store, apply, add }
 }
 
-test('a ticket is found by its number and by its name, with all that was said of it', () => {
-  const { store, add } = world()
+test('finds a passkey by number and by name, with all its fields', () => {
+  const { store, add } = setUp()
   add({ name: 'Anna', infoHash: bytes(20, 3), expirySeconds: 4_000_000_000, peersMost: 3 })
   add({ name: 'Ümit' })
   const anna = credentialNamed(store, 'ticket', 'Anna')!
@@ -61,28 +62,28 @@ test('a ticket is found by its number and by its name, with all that was said of
       ['Ümit', true],
     ],
   )
-  const look = new CredentialLook(store)
-  assert.equal(look.find(anna.number), true)
-  assert.deepEqual([look.expirySeconds, look.peersMost, look.allTorrents], [4_000_000_000, 3, false])
-  assert.equal(look.find(0x10001) && look.allTorrents, true)
-  assert.equal(look.find(0) || look.find(0x20000) || look.find(0x1ffff), false)
+  const lookup = new CredentialLookup(store)
+  assert.equal(lookup.find(anna.number), true)
+  assert.deepEqual([lookup.expirySeconds, lookup.peersMost, lookup.allTorrents], [4_000_000_000, 3, false])
+  assert.equal(lookup.find(0x10001) && lookup.allTorrents, true)
+  assert.equal(lookup.find(0) || lookup.find(0x20000) || lookup.find(0x1ffff), false)
 })
 
-test('a revoked ticket is nobody’s, also when another has its place', () => {
-  const { store, apply, add } = world()
+test('a revoked passkey stays invalid when its slot is reused', () => {
+  const { store, apply, add } = setUp()
   add({ name: 'old' })
   const { number } = credentialNamed(store, 'ticket', 'old')!
   const revision = credentialsRevision(store)
   apply.apply(revokeEntry({ kind: 'ticket', name: 'old' }))
   assert.notEqual(credentialsRevision(store), revision)
-  assert.equal(new CredentialLook(store).find(number), false)
+  assert.equal(new CredentialLookup(store).find(number), false)
   add({ name: 'new' })
   assert.equal(credentialNamed(store, 'ticket', 'new')!.number, number + 0x10000)
-  assert.equal(new CredentialLook(store).find(number), false)
+  assert.equal(new CredentialLookup(store).find(number), false)
 })
 
-test('a slot that has given all its numbers gives none again: an old ticket would be good once more', () => {
-  const { store, apply, add } = world()
+test('retires a slot that has used all generations, so that old passkeys cannot become valid again', () => {
+  const { store, apply, add } = setUp()
   add({ name: 'last' })
   store.credentials[R_NUMBER] = 0xffff0000
   assert.equal(credentialNamed(store, 'ticket', 'last')!.number, 0xffff0000)
@@ -94,8 +95,8 @@ test('a slot that has given all its numbers gives none again: an old ticket woul
   )
 })
 
-test('a name is taken once for each kind; what cannot be is counted and changes nothing', () => {
-  const { store, apply, add } = world()
+test('names are unique per kind, and invalid operations are counted and ignored', () => {
+  const { store, apply, add } = setUp()
   add({ name: 'a' })
   add({ name: 'a', mark: 8 })
   add({ name: 'a', kind: 'key' })
@@ -105,16 +106,16 @@ test('a name is taken once for each kind; what cannot be is counted and changes 
   assert.equal(store.counter('credentials_refused'), 2)
 })
 
-test('a token is found by its SHA-256 alone', () => {
-  const { store, add } = world()
+test("stores a token's role and SHA-256", () => {
+  const { store, add } = setUp()
   add({ name: 'ops', kind: 'token', role: 'operator', tokenHash: bytes(32, 5) })
   add({ name: 'ticket', infoHash: bytes(20, 6) })
   const [token] = credentialsOf(store, 'token')
   assert.deepEqual([token?.role, token?.tokenHash], ['operator', bytes(32, 5)])
 })
 
-test('the first credential brings the keys; a rotation keeps the one before', () => {
-  const { store, apply, add } = world()
+test('the first credential sets the signing keys, and a rotation keeps the previous key', () => {
+  const { store, apply, add } = setUp()
   assert.deepEqual(credentialKeys(store).ticketKey, null)
   add({ name: 'a', spare: Uint8Array.from({ length: 64 }, (_, i) => (i < 32 ? 1 : 2)) })
   add({ name: 'b', spare: bytes(64, 3) })
@@ -131,34 +132,34 @@ test('the first credential brings the keys; a rotation keeps the one before', ()
   assert.deepEqual(clientSecret, bytes(32, 2))
 })
 
-test('below level 4 nothing of it is in force', () => {
-  const { store, apply, add } = world(3)
+test('ignores credentials and the passkey setting below cluster version 4', () => {
+  const { store, apply, add } = setUp(3)
   const before = digest(store)
   add({ name: 'a' })
   apply.apply(settingsEntry({ tickets: 'required' }))
-  assert.equal(ticketMode(store), 0)
+  assert.equal(passkeyMode(store), 0)
   assert.equal(digest(store), before)
 })
 
-test('a cluster of an older level has credentials once its level rises, also after a restart', () => {
-  const { store } = world(3)
+test('accepts credentials once a restored older cluster is raised to version 4', () => {
+  const { store } = setUp(3)
   const copy = new Store(allocate(LIMITS, true))
   const restorer = new Restorer(copy)
   for (const chunk of takeSnapshot(store).chunks()) restorer.add(chunk)
   restorer.finish()
-  const apply = new Apply(copy, NOTHING)
+  const apply = new Apply(copy, NO_EVENTS)
   const add = addEntry({ kind: 'ticket', name: 'a', madeSeconds: 0, mark: 0, spare: bytes(64, 1) })
   apply.apply(add)
   assert.equal(credentialNamed(copy, 'ticket', 'a'), null)
-  apply.apply(levelEntry(4, [0, 0, 0, 0]))
+  apply.apply(clusterVersionEntry(4, [0, 0, 0, 0]))
   apply.apply(add)
   apply.apply(settingsEntry({ tickets: 'required' }))
   assert.equal(credentialNamed(copy, 'ticket', 'a')?.number, 0x10000)
-  assert.equal(ticketMode(copy), 2)
+  assert.equal(passkeyMode(copy), 2)
 })
 
-test('a snapshot has all of it; a file that leaves has neither keys nor tokens, and tickets keep their numbers', async () => {
-  const { store, add } = world()
+test('a snapshot keeps all credentials, and a backup drops keys and tokens but keeps passkey numbers', async () => {
+  const { store, add } = setUp()
   add({ name: 'gone', kind: 'token', role: 'admin', tokenHash: bytes(32, 0x5c) })
   add({ name: 'stays', spare: bytes(64, 0xc5) })
   const copy = new Store(allocate(LIMITS, true))
@@ -174,18 +175,19 @@ test('a snapshot has all of it; a file that leaves has neither keys nor tokens, 
   async function* all(): AsyncGenerator<Uint8Array> {
     yield* chunks
   }
-  const reborn = new Store(allocate(LIMITS, true))
-  const again = new Restorer(reborn)
-  for await (const chunk of relaid(all(), { level: 4, seed: 5, key: [1, 2, 3, 4] })) again.add(chunk)
+  const restored = new Store(allocate(LIMITS, true))
+  const again = new Restorer(restored)
+  for await (const chunk of rehashSnapshot(all(), { level: 4, seed: 5, key: [1, 2, 3, 4] })) again.add(chunk)
   again.finish()
-  assert.deepEqual(credentialsOf(reborn, 'token'), [])
-  assert.deepEqual(credentialsOf(reborn, 'ticket'), credentialsOf(store, 'ticket'))
-  assert.deepEqual([credentialKeys(reborn).ticketKey, credentialKeys(reborn).generation], [null, 1])
+  assert.deepEqual(credentialsOf(restored, 'token'), [])
+  assert.deepEqual(credentialsOf(restored, 'ticket'), credentialsOf(store, 'ticket'))
+  assert.deepEqual([credentialKeys(restored).ticketKey, credentialKeys(restored).generation], [null, 1])
 })
 
-test('names that nobody could type are refused before the log', () => {
-  const fault = (name: string) => credentialFault({ kind: 'ticket', name })
-  assert.equal(fault('Anna Ümit 日本'), null)
-  for (const name of ['', ' a', 'a\n', 'a\u0000b', 'ü'.repeat(17)]) assert.notEqual(fault(name), null, name)
-  assert.match(credentialFault({ kind: 'token', name: 'a' })!, /needs a role/)
+test('rejects invalid names and a token without a role before proposing', () => {
+  const errorFor = (name: string) => validateCredential({ kind: 'ticket', name })
+  assert.equal(errorFor('Anna Ümit 日本'), null)
+  for (const name of ['', ' a', 'a\n', 'a\u0000b', 'ü'.repeat(17)])
+    assert.notEqual(errorFor(name), null, name)
+  assert.match(validateCredential({ kind: 'token', name: 'a' })!, /needs a role/)
 })

@@ -1,33 +1,43 @@
-// Whom the cluster knows: tickets for unchanged clients, keys of agents, tokens of the control API. One
-// replicated table, written by `apply` (issuing.ts, accounts.ts), read here by every thread: all of a record,
-// of one moment. Refuses: to hold a secret of its own. Tickets and keys are made from a number and the
-// cluster's keys, which lie in `control`; of a token there is its SHA-256.
+// The replicated credential table: passkeys for standard clients, client keys for agents, and control API
+// tokens. The state machine writes it (issuing.ts, accounting.ts), and any thread can read consistent records
+// through this module. The table holds no secrets. Passkeys and client keys are derived from a record number
+// and the cluster's keys in `control`, and only the SHA-256 of a token is stored.
 //
-// Record (32 words, CREDENTIAL_WORDS), array `credentials`:
-//   0 sequence (odd: being written)   1 kind | role << 8, 0: free   2 number: slot | generation << 16
-//   3 expiry, Unix seconds, 0: never  4 made at, Unix seconds       5 clients at once, 0: any
-//   6 peers now   7 announces whose bytes were counted   8-9 bytes down, 10-11 bytes up (float64)
-//   12 cluster time of the last one in seconds + 1, 0: never        13 mark: whose proposal made it
-//   14-18 info_hash, zeros: every torrent; of a token 14-21 its SHA-256
-//   22-29 name, UTF-8, padded with zeros                            30 free list
-// A slot that is used again has another generation, so that an old ticket fits nobody.
+// Each record in the `credentials` array has 32 words (CREDENTIAL_WORDS):
+//   0      seqlock sequence (odd while being written)
+//   1      kind | role << 8, 0 if the slot is free
+//   2      number: slot | generation << 16
+//   3      expiry in Unix seconds, 0 for never
+//   4      creation time in Unix seconds
+//   5      maximum concurrent clients per torrent, 0 for no limit
+//   6      current peers
+//   7      number of accounted announces
+//   8-9    bytes downloaded (float64)
+//   10-11  bytes uploaded (float64)
+//   12     cluster time of the last accounted announce in seconds + 1, 0 for never
+//   13     mark that identifies the proposal that created it
+//   14-18  info_hash, all zero for any torrent; for a token, 14-21 hold its SHA-256
+//   22-29  name in UTF-8, zero-padded
+//   30     free list link
+//
+// A reused slot gets a new generation, so an old passkey matches no record.
 
 import {
   C_CREDENTIAL_KEYS,
   C_CREDENTIALS,
-  C_TICKET_GENERATION,
+  C_PASSKEY_GENERATION,
   CREDENTIAL_WORDS,
-  CREDENTIALS_MOST,
+  MAX_CREDENTIALS,
 } from './layout.ts'
-import { TICKETS_WORD } from './settings.ts'
+import { PASSKEY_MODE_WORD } from './settings.ts'
 import type { Store } from './store.ts'
 
-/** From this level on credentials are proposed, and applied. */
+/** First cluster version that supports credentials. */
 export const CREDENTIALS_FROM = 4
-/** Longest name, bytes of UTF-8. */
-export const CREDENTIAL_NAME_BYTES = 32
+/** Maximum length of a name, in UTF-8 bytes. */
+export const MAX_CREDENTIAL_NAME_BYTES = 32
 
-export const TICKET = 1
+export const KIND_PASSKEY = 1
 export const KEY = 2
 export const TOKEN = 3
 export const KINDS = ['', 'ticket', 'key', 'token'] as const
@@ -35,15 +45,15 @@ export const ROLES = ['', 'reader', 'operator', 'admin'] as const
 export type CredentialKind = 'ticket' | 'key' | 'token'
 export type Role = 'reader' | 'operator' | 'admin'
 
-/** What the setting `tickets` asks for, as `ticketMode` says it. */
-export const TICKETS_OFF = 0
-export const TICKETS_REQUIRED = 2
+/** Values of the `tickets` setting, as returned by `passkeyMode`. */
+export const PASSKEYS_OFF = 0
+export const PASSKEYS_REQUIRED = 2
 
 export const R_KIND = 1
 export const R_NUMBER = 2
 export const R_EXPIRY = 3
-export const R_MADE = 4
-export const R_MOST = 5
+export const R_CREATED = 4
+export const R_MAX_PEERS = 5
 export const R_PEERS = 6
 export const R_ANNOUNCES = 7
 export const R_DOWN = 8
@@ -55,58 +65,64 @@ export const R_NAME = 22
 export const R_FREE = 30
 const HASH_WORDS = 5
 const NAME_WORDS = 8
-/** Looks at a record that is being written: far longer than that takes. */
-const TRIES = 1 << 16
+/** Maximum number of read attempts during a concurrent write. It far outlasts the write of one record. */
+const MAX_READ_TRIES = 1 << 16
 
 export type Credential = {
   readonly kind: CredentialKind
   readonly number: number
-  /** No two of one kind have the same. */
+  /** Unique among credentials of the same kind. */
   readonly name: string
-  /** The only torrent that the ticket is for; null: all. */
+  /** The torrent that a passkey is limited to. Null if it is valid for all torrents. */
   readonly infoHash: Uint8Array | null
-  /** Of a token. */
+  /** The role of a token. Null for other kinds. */
   readonly role: Role | null
-  /** SHA-256 of a token; null: it is none. */
+  /** The SHA-256 of a token. Null for other kinds. */
   readonly tokenHash: Uint8Array | null
-  /** Unix time; 0: never. */
+  /** Unix time of expiry, or 0 for never. */
   readonly expirySeconds: number
   readonly madeSeconds: number
-  /** Clients at once in each torrent, at most; 0: any number. */
+  /** Maximum number of concurrent clients per torrent, or 0 for no limit. */
   readonly peersMost: number
-  /** Now, in all torrents. */
+  /** Current number of peers over all torrents. */
   readonly peers: number
   readonly announces: number
   readonly downloadedBytes: number
   readonly uploadedBytes: number
-  /** Since its last announce that was counted, by the cluster's clock; null: there was none. */
+  /** Seconds of cluster time since the last accounted announce. Null if there has been none. */
   readonly seenSecondsAgo: number | null
   readonly mark: number
 }
 
-/** What the cluster's tickets and client keys are made with: secrets. Null: none drawn yet. */
+/** The secrets from which passkeys and client keys are derived. A key is null until it has been generated. */
 export type CredentialKeys = {
-  /** Of `ticketKey`; the one before it has one less. */
+  /** Generation of `ticketKey`, the passkey signing key. The previous key's generation is one less. */
   readonly generation: number
   readonly ticketKey: Uint8Array | null
   readonly previousTicketKey: Uint8Array | null
   readonly clientSecret: Uint8Array | null
 }
 
-export const ticketMode = (store: Store): number => store.control[TICKETS_WORD]!
+export const passkeyMode = (store: Store): number => store.control[PASSKEY_MODE_WORD]!
 
-/** Another number after each add, revoke and rotate; accounting leaves it alone. */
+/** Returns a revision that changes with every add, revoke and rotate, but not with accounting. */
 export const credentialsRevision = (store: Store): number => Atomics.load(store.control, C_CREDENTIALS)
 
-/** For the writer, and for hints: word offset of the record with this number; -1: none has it. */
+/**
+ * Returns the word offset of the record with this number, or -1 if there is none. The read is unsynchronized,
+ * so other threads than the writer may use it only as a hint.
+ */
 export function recordOf(store: Store, number: number): number {
   const k = (number & 0xffff) * CREDENTIAL_WORDS
   const C = store.credentials
   return C[k + R_KIND] !== 0 && C[k + R_NUMBER] === (number | 0) ? k : -1
 }
 
-/** One record at a time, read beside the writer. Allocates nothing. */
-export class CredentialLook {
+/**
+ * Reads one credential at a time into its fields, safely against the concurrent writer and without
+ * allocating.
+ */
+export class CredentialLookup {
   kind = 0
   number = 0
   expirySeconds = 0
@@ -121,7 +137,7 @@ export class CredentialLook {
     this.store = store
   }
 
-  /** False: no credential has this number, or not any more. */
+  /** Loads the credential with this number. Returns false if it does not exist or was revoked. */
   find(number: number): boolean {
     const { words, infoHash } = this
     if (!readRecord(this.store, (number & 0xffff) * CREDENTIAL_WORDS, words)) return false
@@ -129,7 +145,7 @@ export class CredentialLook {
     this.kind = words[R_KIND]! & 0xff
     this.number = number >>> 0
     this.expirySeconds = words[R_EXPIRY]! >>> 0
-    this.peersMost = words[R_MOST]!
+    this.peersMost = words[R_MAX_PEERS]!
     this.peers = words[R_PEERS]!
     let any = 0
     for (let i = 0; i < HASH_WORDS; i++) any |= infoHash[i] = words[R_HASH + i]!
@@ -138,14 +154,18 @@ export class CredentialLook {
   }
 }
 
-/** Copies the record at word offset `k`, all of one moment. False: it changed whenever it was looked at. */
+/**
+ * Copies a consistent version of the record at word offset `k`. Returns false if every attempt overlapped a
+ * write.
+ */
 function readRecord(store: Store, k: number, to: Int32Array): boolean {
   const C = store.credentials
-  for (let tries = 0; tries < TRIES; tries++) {
+  for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
     const sequence = Atomics.load(C, k)
     if ((sequence & 1) !== 0) continue
     for (let i = 1; i < CREDENTIAL_WORDS; i++) to[i] = C[k + i]!
-    // Where plain reads may pass atomic ones, only an exchange waits for them.
+    // On weakly ordered CPUs, plain reads can be reordered after an atomic load. A compare-exchange acts as a
+    // fence.
     const now = store.buffers.ordered ? Atomics.load(C, k) : Atomics.compareExchange(C, k, sequence, sequence)
     if (now === sequence) return true
   }
@@ -161,39 +181,42 @@ export const credentialNumbered = (store: Store, number: number): Credential | n
 export const credentialNamed = (store: Store, kind: CredentialKind, name: string): Credential | null =>
   search(store, kind, nameWords(name)).found.find((found) => found.name === name) ?? null
 
-/** By name. */
+/** Returns all credentials of a kind, sorted by name. */
 export const credentialsOf = (store: Store, kind: CredentialKind): Credential[] =>
   search(store, kind, null).found.sort((a, b) => (a.name < b.name ? -1 : 1))
 
-/** `next`: the slot from which the next page begins; 0: this is the last one. */
+/** One page of credentials. `next` is the first slot of the next page, or 0 on the last page. */
 export type CredentialPage = { readonly found: Credential[]; readonly next: number }
 
-/** So many of a kind, from a slot on: whoever goes on has each that was there all the time, once. */
+/**
+ * Returns up to `limit` credentials of a kind, starting at `slot`. Paging yields exactly once every
+ * credential that exists throughout.
+ */
 export const credentialsFrom = (
   store: Store,
   kind: CredentialKind,
   slot: number,
-  most: number,
-): CredentialPage => search(store, kind, null, slot, most)
+  limit: number,
+): CredentialPage => search(store, kind, null, slot, limit)
 
-/** `name`: only who is called so; null: all. */
+/** Scans the table for credentials of a kind. If `name` is not null, returns only those with that name. */
 function search(
   store: Store,
   kind: CredentialKind,
   name: Int32Array | null,
   from = 0,
-  most = CREDENTIALS_MOST,
+  limit = MAX_CREDENTIALS,
 ): CredentialPage {
   const words = new Int32Array(CREDENTIAL_WORDS)
   const found: Credential[] = []
   const C = store.credentials
   const wanted = KINDS.indexOf(kind)
-  const end = Math.min(store.control[C_CREDENTIALS + 1]!, CREDENTIALS_MOST)
+  const end = Math.min(store.control[C_CREDENTIALS + 1]!, MAX_CREDENTIALS)
   for (let slot = from; slot < end; slot++) {
     const k = slot * CREDENTIAL_WORDS
     if ((C[k + R_KIND]! & 0xff) !== wanted) continue
     if (name !== null && !isSame(C, k + R_NAME, name)) continue
-    if (found.length === most) return { found, next: slot }
+    if (found.length === limit) return { found, next: slot }
     const credential = readRecord(store, k, words) ? credentialOf(store, words) : null
     if (credential?.kind === kind) found.push(credential)
   }
@@ -220,8 +243,8 @@ function credentialOf(store: Store, words: Int32Array<ArrayBuffer>): Credential 
     role: ROLES[words[R_KIND]! >>> 8] || null,
     tokenHash: kind === 'token' ? new Uint8Array(words.slice(R_HASH, R_NAME).buffer) : null,
     expirySeconds: words[R_EXPIRY]! >>> 0,
-    madeSeconds: words[R_MADE]! >>> 0,
-    peersMost: words[R_MOST]!,
+    madeSeconds: words[R_CREATED]! >>> 0,
+    peersMost: words[R_MAX_PEERS]!,
     peers: words[R_PEERS]!,
     announces: words[R_ANNOUNCES]! >>> 0,
     downloadedBytes: amounts[R_DOWN / 2]!,
@@ -231,7 +254,7 @@ function credentialOf(store: Store, words: Int32Array<ArrayBuffer>): Credential 
   }
 }
 
-/** The name in a record. */
+/** Decodes the name of a record. */
 function nameIn(words: Int32Array<ArrayBuffer>): string {
   const bytes = new Uint8Array(words.buffer, R_NAME * 4, NAME_WORDS * 4)
   const end = bytes.indexOf(0)
@@ -240,14 +263,14 @@ function nameIn(words: Int32Array<ArrayBuffer>): string {
 
 const decoder = new TextDecoder()
 
-/** A name as a record has it. */
+/** Encodes a name as it is stored in a record. */
 export function nameWords(name: string): Int32Array<ArrayBuffer> {
-  const bytes = new Uint8Array(CREDENTIAL_NAME_BYTES)
+  const bytes = new Uint8Array(MAX_CREDENTIAL_NAME_BYTES)
   new TextEncoder().encodeInto(name, bytes)
   return new Int32Array(bytes.buffer)
 }
 
-/** Read again after `credentialsRevision` has changed. */
+/** Returns the cluster's signing keys. Call it again when `credentialsRevision` has changed. */
 export function credentialKeys(store: Store): CredentialKeys {
   for (;;) {
     const before = credentialsRevision(store)
@@ -257,7 +280,7 @@ export function credentialKeys(store: Store): CredentialKeys {
       return words.every((word) => word === 0) ? null : new Uint8Array(words.buffer)
     }
     const keys = {
-      generation: store.control[C_TICKET_GENERATION]!,
+      generation: store.control[C_PASSKEY_GENERATION]!,
       ticketKey: key(0),
       previousTicketKey: key(1),
       clientSecret: key(2),

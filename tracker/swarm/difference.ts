@@ -1,5 +1,5 @@
-// What a cluster forgets when other swarms take the place of its own, and what comes new, before anything is
-// done. Refuses: tables that are in use; it looks at copies.
+// Previews a restore: which peers the cluster would lose and gain if its swarms were replaced by those of
+// another table. Both tables must be copies that are not in use.
 
 import { formatIPv4, formatIPv6 } from '@skep/wire/ip.ts'
 import type { Family } from './family.ts'
@@ -8,26 +8,32 @@ import { torrentsOf } from './sheets.ts'
 import type { Store } from './store.ts'
 
 export type Difference = {
-  /** Peers that are there and not in the other table, and those that come; each address counts. */
+  /**
+   * Numbers of peers that would be lost (`forgotten`), added (`fresh`) and kept. Each address counts
+   * separately.
+   */
   readonly forgotten: number
   readonly fresh: number
   readonly kept: number
-  /** Torrents of which peers are forgotten, by info_hash: all, and the first of them. */
+  /** Number of torrents that would lose peers. `first` describes the first few of them. */
   readonly torrents: number
   readonly first: readonly Loss[]
 }
 type Loss = {
   readonly infoHash: string
   readonly peers: number
-  /** Addresses with ports of the first of them. */
+  /** Addresses and ports of the first few lost peers. */
   readonly named: readonly string[]
 }
 
-/** Peers of a torrent that are named. */
-const PEERS_NAMED = 10
+/** Maximum number of lost peers listed per torrent. */
+const MAX_LISTED_PEERS = 10
 
-/** `now` may lack its secret; `next` must have it. `most`: torrents that are named. */
-export function differenceOf(now: Store, next: Store, most: number): Difference {
+/**
+ * Compares the current table with its replacement. `now` may lack its hash key, but `next` needs it.
+ * `maxTorrents` is the number of torrents to list.
+ */
+export function differenceOf(now: Store, next: Store, maxTorrents: number): Difference {
   const first: Loss[] = []
   let forgotten = 0
   let kept = 0
@@ -39,11 +45,11 @@ export function differenceOf(now: Store, next: Store, most: number): Difference 
     const named: string[] = []
     eachPeer(now, k, (family, unit) => {
       if (k2 >= 0 && has(next, k2, family, unit)) kept++
-      else if (gone++ < PEERS_NAMED && torrents < most) named.push(placeOf(family, unit))
+      else if (gone++ < MAX_LISTED_PEERS && torrents < maxTorrents) named.push(formatEndpoint(family, unit))
     })
     if (gone === 0) continue
     forgotten += gone
-    if (torrents++ < most)
+    if (torrents++ < maxTorrents)
       first.push({ infoHash: hexOf(now.torrents.subarray(k, k + 5)), peers: gone, named })
   }
   let alive = 0
@@ -64,7 +70,7 @@ function eachPeer(store: Store, k: number, visit: (family: Family, unit: number)
     store.peers6.each(store.extensions, e + at, (unit) => visit(store.peers6, unit))
 }
 
-/** Is the peer of another table's `unit` in torrent `k`? */
+/** True if torrent `k` contains the peer at `unit` of another table. */
 function has(store: Store, k: number, family: Family, unit: number): boolean {
   const v6 = family.keyLength > 3
   const own = v6 ? store.peers6 : store.peers4
@@ -76,8 +82,8 @@ function has(store: Store, k: number, family: Family, unit: number): boolean {
   return sets.some((at) => own.find(set, base + at) >= 0)
 }
 
-/** `192.0.2.1:6881` or `[2001:db8::1]:6881`. */
-function placeOf({ units, stride, keyLength }: Family, unit: number): string {
+/** Formats a peer as `192.0.2.1:6881` or `[2001:db8::1]:6881`. */
+function formatEndpoint({ units, stride, keyLength }: Family, unit: number): string {
   const bytes = new Uint8Array(units.slice(unit * stride, unit * stride + keyLength).buffer)
   const end = bytes.length - 2
   const address = keyLength > 3 ? `[${formatIPv6(bytes, 0)}]` : formatIPv4(bytes, 0)

@@ -1,5 +1,5 @@
-// Directories of big swarms: runs of 2^n words in one array, from free lists by power of two.
-// Refuses: to know what the words mean.
+// Allocator for the page directories of large swarms. It hands out runs of 2^n words from one array and keeps
+// a free list per size.
 
 import type { CopyOnWrite } from './cow.ts'
 import { C_DIRECTORY_FREE, C_DIRECTORY_TOP } from './layout.ts'
@@ -25,7 +25,7 @@ export class Directory {
     this.buffer = buffer
   }
 
-  /** Offset of a run of 2^bits words, contents undefined; -1 at capacity. */
+  /** Allocates 2^bits uninitialized words and returns their offset, or -1 if the array is full. */
   take(bits: number): number {
     const head = C_DIRECTORY_FREE + bits
     const free = this.control[head]! - 1

@@ -1,29 +1,36 @@
-// Log entries: 32-bit little-endian words, written by front threads' batches and by admins, read by apply.
-// Refuses: to decide anything; what may be proposed was settled before.
+// Encodes Raft log entries, which apply.ts reads. An entry consists of 32-bit little-endian words. Callers
+// validate a change before they encode it.
 //
-// Every entry: word 0 kind | version << 8, words 1-2 cluster time in milliseconds (low, high; 0: none).
-// BATCH: word 3 sections; a section: member ID low, high, incarnation, number, words (all of it), parts; a
-// part:
-//   producer | what << 16 (0 changes, 1 touches, 2 publications), first sequence, count, words, then that many words: records as change.ts has
-//   them, or touches, packed (touches.ts), or publications (publications.ts; from level 3 on).
-// SHEET: word 3 its number from 0, words 4-5 the restore, then the sheet (sheets.ts); from level 3 on.
-// REPLACE: word 3 sheets, words 4-5 the restore, word 6 is 1 if only an empty table may give way; as well.
-// ACCESS: word 3 list | operation << 8, word 4 revision, then five words an info_hash.
-// Others: word 3 length in bytes, then JSON (rare, and easy to extend); credential-entry.ts has some of them.
+//   all entries    word 0: kind | version << 8
+//                  words 1-2: cluster time in milliseconds (low, high), 0 for none
+//   BATCH          word 3: number of sections, then the sections
+//     section      member ID (low, high), incarnation, batch number, total words, number of parts
+//     part         producer | type << 16, first sequence, count, payload words, then the payload
+//     payload      type 0: change records (change.ts)
+//                  type 1: packed refreshes (touches.ts)
+//                  type 2: publications (publications.ts), from cluster version 3
+//   RESTORE_CHUNK  word 3: chunk number from 0; words 4-5: restore ID; then the chunk (sheets.ts)
+//   REPLACE        word 3: number of chunks; words 4-5: restore ID
+//                  word 6: 1 to replace only an empty table
+//   ACCESS         word 3: list | operation << 8; word 4: revision; then five words per info_hash
+//   NETWORKS       word 3: operation; word 4: revision; then five words per network
+//   other kinds    word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
+//
+// RESTORE_CHUNK and REPLACE require cluster version 3. Credential entries are built in credential-entry.ts.
 
 import type { AccessList, AccessOperation } from './access.ts'
 import { compact, loggedWords } from './change.ts'
 import type { Limits } from './layout.ts'
 import type { Settings } from './settings.ts'
-import { PADDING, packTouches, TOUCH_BYTES } from './touches.ts'
+import { MAX_REFRESH_BYTES, PADDING, packRefreshes } from './touches.ts'
 
 export const BATCH = 1
 export const SETTINGS = 2
 export const ACCESS = 3
-export const BIRTH = 4
+export const BOOTSTRAP = 4
 export const LEVEL = 5
 export const ID_KEY = 6
-export const SHEET = 7
+export const RESTORE_CHUNK = 7
 export const REPLACE = 8
 export const CREDENTIAL = 9
 export const NETWORKS = 10
@@ -34,30 +41,36 @@ export const ENTRY_WORDS = 4
 export const SECTION_WORDS = 6
 export const PART_WORDS = 4
 export const CHANGES = 0
-export const TOUCHES = 1
+export const REFRESHES = 1
 export const PUBLICATIONS = 2
 
 export const OPERATIONS: readonly AccessOperation[] = ['replace', 'add', 'remove', 'off']
 
-/** Secret of the hash tables: four random words. */
+/** Secret key of the hash tables: four random words. */
 export type HashKey = readonly [number, number, number, number]
 
-/** The first entry of a cluster: everything `apply` depends on. */
-export type Birth = {
-  /** 32 hexadecimal digits. */
+/**
+ * The bootstrap record, which is a cluster's first entry. It holds everything that the state machine depends
+ * on.
+ */
+export type BootstrapRecord = {
+  /** 32 hex digits. */
   readonly clusterId: string
-  /** Seed of the hash tables at level 1. */
+  /** Seed of the hash tables at cluster version 1. */
   readonly hashSeed: number
-  /** Key of the hash tables from level 2 on; a cluster of level 1 draws it when its level is raised. */
+  /**
+   * Key of the hash tables from cluster version 2 on. A version 1 cluster generates it when its version is
+   * raised.
+   */
   readonly hashKey?: HashKey
-  /** First key of connection IDs: two random words. */
+  /** Initial key for connection IDs: two random words. */
   readonly idKey: readonly [number, number]
   readonly limits: Limits
   readonly settings: Settings
   readonly level: number
 }
 
-/** One member's numbered batch: changes and touches of its front ends. */
+/** Builds one member's numbered batch from the changes, refreshes and publications of its front ends. */
 export class BatchWriter {
   private readonly words: Int32Array<ArrayBuffer>
   private readonly packed: Uint8Array
@@ -83,7 +96,9 @@ export class BatchWriter {
     return this.at === SECTION_WORDS
   }
 
-  /** Compacts ring records from sequence `first` on; returns how many of `count` fitted. */
+  /**
+   * Adds up to `count` ring records in compact form, starting at sequence `first`. Returns how many fitted.
+   */
   addChanges(
     producer: number,
     ring: { readonly words: Int32Array; at(sequence: number): number },
@@ -102,21 +117,21 @@ export class BatchWriter {
     return n
   }
 
-  /** Adds touch words; returns how many fitted. */
+  /** Adds refresh words. Returns how many fitted. */
   addTouches(producer: number, words: Int32Array, count: number): number {
     const part = this.at
     const from = (part + PART_WORDS) * 4
-    const n = Math.min(count, Math.floor((this.packed.length - from) / TOUCH_BYTES))
+    const n = Math.min(count, Math.floor((this.packed.length - from) / MAX_REFRESH_BYTES))
     if (n <= 0) return 0
     if (n > this.keys.length) this.keys = new Uint32Array(2 * n)
-    const to = packTouches(words, n, this.keys, this.packed, from)
+    const to = packRefreshes(words, n, this.keys, this.packed, from)
     const end = (to + 3) >>> 2
     this.packed.fill(PADDING, to, end * 4)
-    this.part(part, producer, TOUCHES, 0, n, end)
+    this.part(part, producer, REFRESHES, 0, n, end)
     return n
   }
 
-  /** Adds records of publications, `first` being the number of the first one; returns how many fitted. */
+  /** Adds publication records, numbered from `first`. Returns how many fitted. */
   addPublications(producer: number, records: readonly Int32Array[], first: number): number {
     const part = this.at
     let at = part + PART_WORDS
@@ -146,7 +161,7 @@ export class BatchWriter {
     this.at = end
   }
 
-  /** The section; a view, valid until `begin`. */
+  /** Returns the encoded section as a view, which is valid until the next `begin`. */
   bytes(): Uint8Array {
     this.words[4] = this.at
     return new Uint8Array(this.words.buffer, 0, this.at * 4)
@@ -161,7 +176,7 @@ function header(kind: number, timeMs: number, words: number): { bytes: Uint8Arra
   return { bytes: new Uint8Array(view.buffer), view }
 }
 
-/** Several members' sections in one entry. `timeMs`: the cluster's clock as the leader counts it. */
+/** Combines the sections of several members into one entry. `timeMs` is the leader's cluster time. */
 export function batchEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
   let words = ENTRY_WORDS
   for (const s of sections) words += s.length >>> 2
@@ -183,33 +198,36 @@ export function jsonEntry(kind: number, timeMs: number, value: unknown): Uint8Ar
   return bytes
 }
 
-export const birthEntry = (birth: Birth): Uint8Array => jsonEntry(BIRTH, 0, birth)
+export const bootstrapEntry = (bootstrap: BootstrapRecord): Uint8Array => jsonEntry(BOOTSTRAP, 0, bootstrap)
 
-/** Settings that are to change; those left out stay. */
+/** Returns the entry that updates the given settings and leaves the others unchanged. */
 export const settingsEntry = (settings: Partial<Settings>): Uint8Array => jsonEntry(SETTINGS, 0, settings)
 
 /**
- * Raises the behaviour level; only once every member supports it. `hashKey`: the cluster's secret from level
- * 2 on, drawn by whoever proposes.
+ * Returns the entry that raises the cluster version. Propose it only when every member supports that version.
+ * `hashKey` is generated by the proposer and becomes the hash key when the cluster leaves version 1.
  */
-export const levelEntry = (level: number, hashKey: HashKey): Uint8Array =>
+export const clusterVersionEntry = (level: number, hashKey: HashKey): Uint8Array =>
   jsonEntry(LEVEL, 0, { level, hashKey })
 
-/** A line for every member's event log. The table does not know of it, nor does an older version. */
+/** A message for every member's event log. It does not affect the table, and older releases ignore it. */
 export type Note = {
-  /** Unix time, by the clock of whoever wrote it. */
+  /** Unix time in milliseconds, by the author's clock. */
   readonly atMs: number
   readonly detail: string
 }
 
 export const noteEntry = (note: Note): Uint8Array => jsonEntry(NOTE, 0, note)
 
-/** A new key for connection IDs, good from the next window on; the old one stays for the windows before. */
+/**
+ * Returns the entry that rotates the connection ID key. The new key applies from the next window, and the old
+ * one stays valid for earlier windows.
+ */
 export const idKeyEntry = (key: readonly [number, number]): Uint8Array => jsonEntry(ID_KEY, 0, { key })
 
 /**
- * `hashes`: 20 bytes an info_hash. `revision` 0 takes the next one; one that is not newer is ignored by
- * apply.
+ * Returns the entry that changes an access list. `hashes` has 20 bytes per info_hash. Revision 0 means the
+ * next revision, and the state machine ignores a revision that is not newer than the list's.
  */
 export function accessEntry(
   list: AccessList,
@@ -225,7 +243,7 @@ export function accessEntry(
   return bytes
 }
 
-/** The same of denied networks, 20 bytes each (wire/network.ts). */
+/** Like `accessEntry`, for the denied networks. Each network has 20 bytes (wire/network.ts). */
 export function networksEntry(
   operation: AccessOperation,
   revision: number,
@@ -239,40 +257,40 @@ export function networksEntry(
   return bytes
 }
 
-/** One sheet of what is to take the place of all swarms. `restore`: two random words. */
-export function sheetEntry(
+/** Returns the entry that stages one chunk of a restore. `restore` is the restore ID, two random words. */
+export function restoreChunkEntry(
   restore: readonly [number, number],
   number: number,
-  sheet: Int32Array,
+  chunk: Int32Array,
 ): Uint8Array {
-  const { bytes, view } = header(SHEET, 0, ENTRY_WORDS + 2 + sheet.length)
+  const { bytes, view } = header(RESTORE_CHUNK, 0, ENTRY_WORDS + 2 + chunk.length)
   view.set([number, ...restore], 3)
-  view.set(sheet, ENTRY_WORDS + 2)
+  view.set(chunk, ENTRY_WORDS + 2)
   return bytes
 }
 
-/** The sheets of a restore take the place of all swarms. */
+/** Returns the entry that replaces all swarms with the staged chunks of a restore. */
 export function replaceEntry(
   restore: readonly [number, number],
-  sheets: number,
+  chunks: number,
   onlyEmpty: boolean,
 ): Uint8Array {
   const { bytes, view } = header(REPLACE, 0, ENTRY_WORDS + 3)
-  view.set([sheets, ...restore, onlyEmpty ? 1 : 0], 3)
+  view.set([chunks, ...restore, onlyEmpty ? 1 : 0], 3)
   return bytes
 }
 
 const entryKind = (data: Uint8Array): number => (data.length >= 16 ? data[0]! : 0)
 
-/** The JSON of an entry of a rare kind. */
+/** Parses the JSON payload of an entry. */
 export function jsonOf(words: Int32Array): unknown {
   const text = new Uint8Array(words.buffer, words.byteOffset + ENTRY_WORDS * 4, words[3]!).slice()
   return JSON.parse(new TextDecoder().decode(text))
 }
 
-/** The birth record, if `data` is one. */
-export function readBirth(data: Uint8Array): Birth | null {
-  if (entryKind(data) !== BIRTH) return null
+/** Returns the bootstrap record in `data`, or null if it is another kind of entry. */
+export function readBootstrapRecord(data: Uint8Array): BootstrapRecord | null {
+  if (entryKind(data) !== BOOTSTRAP) return null
   const copy = data.slice()
-  return jsonOf(new Int32Array(copy.buffer, 0, copy.length >>> 2)) as Birth
+  return jsonOf(new Int32Array(copy.buffer, 0, copy.length >>> 2)) as BootstrapRecord
 }

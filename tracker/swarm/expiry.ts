@@ -1,46 +1,48 @@
-// Who is silent for too long goes: a share of the torrents is looked at each second of cluster time, on every
-// member at the same entry. Refuses: clocks, and more than its share at once; the next entry goes on.
+// Expires inactive peers. For each second of cluster time, the state machine checks a bounded share of the
+// torrents, so every member removes the same peers at the same log entry.
 
 import { allowed } from './access.ts'
 import { type Family, formOf, sizeOf } from './family.ts'
-import { endSilentHomes, sweptRound } from './homes.ts'
+import { expireSocketOwners, sweptRound } from './homes.ts'
 import { BUCKET_MS, C_BUCKET, C_SETTINGS, C_SWEEP, C_TORRENT_TOP, PAGE, RECORD, T_STATE } from './layout.ts'
 import { WHOLE } from './pages.ts'
 import type { Store } from './store.ts'
 import type { Table } from './table.ts'
-import { hasWeb, isHomeless, removeWeb, webSetAt } from './web-peers.ts'
+import { hasWeb, isOrphaned, removeWeb, webSetAt } from './web-peers.ts'
 
-/** Peers taken out, and torrents looked at, by one sweep at the most; the next entry goes on. */
-const SWEEP_PEERS = 8192
-const SWEEP_LEAST_TORRENTS = 4096
-/** A whole round of the sweep takes about this long, milliseconds of cluster time. */
+/** A sweep stops once it has removed this many peers, and the next one continues from there. */
+const MAX_SWEEP_PEERS = 8192
+const MIN_SWEEP_TORRENTS = 4096
+/** Approximate duration of a full pass over the table, in milliseconds of cluster time. */
 const SWEEP_ROUND_MS = 60_000
 /**
- * In a table that is nearly full the only peer of a torrent lives for this share of a peer's life, from this
- * level on: it still has a quarter of the largest interval to come late.
+ * Fraction of the normal lifetime for a torrent's only peer when the table is nearly full. That still
+ * tolerates an announce that is late by a quarter of the maximum interval. Applies from cluster version
+ * SOLE_PEER_FROM.
  */
-const LONELY_LIFE = 0.625
-const LONELY_FROM = 2
+const SOLE_PEER_LIFE = 0.625
+const SOLE_PEER_FROM = 2
 
 /**
- * Takes out peers that have been silent for longer than twice the largest interval, and browsers whose
- * replica is gone; `stepMs` since the last entry.
+ * Removes peers that have not announced for twice the maximum interval, and WebSocket peers whose replica is
+ * gone. `stepMs` is the cluster time since the last sweep.
  */
 export function sweep(table: Table, stepMs: number): void {
   const { store } = table
   const c = store.control
   const top = c[C_TORRENT_TOP]!
-  endSilentHomes(store)
+  expireSocketOwners(store)
   table.accounting.sweep(stepMs, lifeBucketsOf(store), (hash, tag) => table.turnOut(hash, tag))
   if (top === 0) return
   const share = Math.ceil((top * stepMs) / SWEEP_ROUND_MS)
   const life = lifeBucketsOf(store)
-  const lonely = store.level >= LONELY_FROM && store.nearlyFull ? Math.ceil(life * LONELY_LIFE) : life
-  let look = Math.min(top, Math.max(SWEEP_LEAST_TORRENTS, share))
-  let room = SWEEP_PEERS
+  const soleLife = store.level >= SOLE_PEER_FROM && store.nearlyFull ? Math.ceil(life * SOLE_PEER_LIFE) : life
+  let remaining = Math.min(top, Math.max(MIN_SWEEP_TORRENTS, share))
+  let removalsLeft = MAX_SWEEP_PEERS
   let at = c[C_SWEEP]! % top
-  for (; look > 0 && room > 0; look--) {
-    if (store.torrents[at * RECORD + T_STATE] === 1) room -= sweepTorrent(table, at * RECORD, life, lonely)
+  for (; remaining > 0 && removalsLeft > 0; remaining--) {
+    if (store.torrents[at * RECORD + T_STATE] === 1)
+      removalsLeft -= sweepTorrent(table, at * RECORD, life, soleLife)
     at++
     if (at < top) continue
     at = 0
@@ -49,17 +51,20 @@ export function sweep(table: Table, stepMs: number): void {
   c[C_SWEEP] = at
 }
 
-/** Buckets of silence after which a peer is gone. */
+/** Returns the peer lifetime in time buckets. */
 export const lifeBucketsOf = ({ control }: Store): number =>
   Math.ceil((2 * control[C_SETTINGS + 1]! * 1000) / BUCKET_MS)
 
-/** `lonely`: the life of whoever is the only one: nobody is told of it. */
-function sweepTorrent(table: Table, k: number, all: number, lonely: number): number {
+/**
+ * Sweeps one torrent and returns the number of removed peers. `soleLife` is the lifetime of a swarm's only
+ * peer, which can be shorter because no other peer needs it.
+ */
+function sweepTorrent(table: Table, k: number, normalLife: number, soleLife: number): number {
   const s = table.store
-  const life = lonely < all && s.seeders(k) + s.leechers(k) === 1 ? lonely : all
+  const life = soleLife < normalLife && s.seeders(k) + s.leechers(k) === 1 ? soleLife : normalLife
   const now = s.control[C_BUCKET]!
   const denied = s.accessActive && !allowed(s, s.torrents, k)
-  const isSilent = (family: Family, unit: number): boolean =>
+  const isExpired = (family: Family, unit: number): boolean =>
     denied || ((now - family.units[unit * family.stride + family.keyLength]!) & 0xffff) > life
   let gone = 0
   const e = s.extension(k)
@@ -71,7 +76,7 @@ function sweepTorrent(table: Table, k: number, all: number, lonely: number): num
     const seeder = (i & 1) === 1
     const at = table.setAt(v6 ? e : k, v6, seeder)
     if (!denied && oldestIn(family, set, at, now) <= life) continue
-    gone += removeAll(table, k, family, set, at, isSilent, (unit) => table.removePeer(k, v6, seeder, unit))
+    gone += removeAll(table, k, family, set, at, isExpired, (unit) => table.removePeer(k, v6, seeder, unit))
   }
   if (e >= 0 && hasWeb(s, e))
     for (const seeder of [false, true])
@@ -81,7 +86,7 @@ function sweepTorrent(table: Table, k: number, all: number, lonely: number): num
         s.peers6,
         s.extensions,
         webSetAt(e, seeder),
-        (family, unit) => isHomeless(s, unit) || isSilent(family, unit),
+        (family, unit) => isOrphaned(s, unit) || isExpired(family, unit),
         (unit) => {
           removeWeb(s, e, seeder, unit)
           if (table.isEmpty(k)) table.noteEmpty(k)
@@ -92,7 +97,10 @@ function sweepTorrent(table: Table, k: number, all: number, lonely: number): num
   return gone
 }
 
-/** Buckets since the most silent peer of a set was heard. Every peer is looked at here, few any further. */
+/**
+ * Returns the age in buckets of the least recently seen peer of a set. This runs for every peer, so that the
+ * slower removal runs for few sets.
+ */
 function oldestIn(family: Family, set: Int32Array, at: number, now: number): number {
   if (formOf(set[at + 1]!) <= WHOLE) return oldestOf(family, set[at]!, sizeOf(set[at + 1]!), now)
   let oldest = 0
@@ -111,7 +119,7 @@ function oldestOf({ units, stride, keyLength }: Family, first: number, count: nu
   return oldest
 }
 
-/** Takes those of a set out that `isGone` names; returns how many. */
+/** Removes the peers of a set for which `isGone` is true, and returns their number. */
 function removeAll(
   table: Table,
   k: number,

@@ -1,10 +1,12 @@
-// Sets of units: the seeders or leechers of a swarm in one address family, or its tags. A set is two words
-// anywhere: root, and size | form << 26. Small sets are one block, scanned; big ones are extendible hashing
-// (Fagin et al. 1979): a directory of 2^depth pages of at most 64 units, so no write moves more than a page.
-// Refuses: to know swarms, locks, or time.
+// Sets of fixed-size units, such as a swarm's seeders or leechers in one address family, or its tag index. A
+// set is described by two words stored anywhere: `root`, and `size | form << 26`. A small set is one block
+// that is scanned linearly. A large set uses extendible hashing (Fagin et al., 1979) with a directory of
+// 2^depth pages of up to 64 units, so no write moves more than a page. Callers are responsible for locking.
 //
-// form: 0 empty; 1-12 a block of CAPS[form - 1] units at `root`; 32 + depth: a directory at `root`, indexed
-// by the top `depth` bits of the unit's hash.
+// Values of `form`:
+//   0           empty
+//   1-12        a block of CAP_OF[form] units at `root`
+//   32 + depth  a directory at `root`, indexed by the top `depth` bits of the unit's hash
 
 import { DETAIL_WORDS } from './change.ts'
 import type { CopyOnWrite } from './cow.ts'
@@ -17,30 +19,33 @@ const { C_FAMILIES, DETAIL_BYTES, F_UNITS, FAMILY_WORDS, PAGE } = layout
 
 const SIZE_MASK = (1 << 26) - 1
 const MAX_DEPTH = 24
-/** Two leaves are joined, and a directory becomes a block, when this few units are left. */
+/** Two leaves are merged, or a directory becomes a block again, when at most this many units remain. */
 const JOIN_AT = 32
 
 export const sizeOf = (word: number): number => word & SIZE_MASK
 export const formOf = (word: number): number => word >>> 26
-/** Of a directory: the top `depth` bits of a hash, also where those are none. */
+/** Returns the directory slot for a hash: its top `depth` bits. Also works for depth 0. */
 export const slotOf = (hash: number, depth: number): number => (hash >>> 1) >> (31 - depth)
 
 export class Family {
-  /** Half-words a unit, and of its key (address and port, or the whole tag unit). */
+  /**
+   * Size of a unit in 16-bit elements. `keyLength` is the size of its key: address and port, or the whole tag
+   * unit.
+   */
   declare readonly stride: number
   declare readonly keyLength: number
-  /** Leading half-words of the key that are hashed: all of it, or only the tag. */
+  /** Number of leading 16-bit elements of the key that are hashed: the whole key, or only the tag. */
   declare readonly hashLength: number
   declare readonly units: Uint16Array<SharedArrayBuffer>
-  /** The same bytes as 32-bit words. */
+  /** `units` viewed as 32-bit words. */
   declare readonly words: Int32Array<SharedArrayBuffer>
   declare readonly view: DataView
   declare readonly details: Int32Array<SharedArrayBuffer>
   declare readonly pages: Pages
-  /** The bits that numbers of units may have above their 25th. */
+  /** Mask of the bits that a unit number can have beyond its low 25, shifted down. */
   declare readonly highUnits: number
   declare readonly directory: Directory
-  /** The key that `find` and `insert` are about. */
+  /** The key argument of `find` and `insert`. */
   readonly key = new Uint16Array(16)
   declare private readonly hashing: Hashing
   declare private readonly control: Int32Array<SharedArrayBuffer>
@@ -82,12 +87,12 @@ export class Family {
     this.detailBuffer = options.detailBuffer
   }
 
-  /** Units in use. */
+  /** Number of units in use. */
   get inUse(): number {
     return this.control[this.used]!
   }
 
-  /** Hash of the key in `key`. */
+  /** Returns the hash of `key`. */
   hashKey(): number {
     return this.hashing.halves(this.key, 0, this.hashLength)
   }
@@ -97,8 +102,8 @@ export class Family {
   }
 
   /**
-   * The unit with `key`, or -1. Safe for a reader while the set changes: bounded, and any number may come
-   * out.
+   * Returns the unit with `key`, or -1. During a concurrent write it terminates and stays in bounds, but the
+   * result is arbitrary.
    */
   find(set: Int32Array, at: number): number {
     const root = set[at]!
@@ -110,7 +115,7 @@ export class Family {
     return this.scan(page * PAGE, Math.min(this.pages.count(page), PAGE))
   }
 
-  /** Units whose key ends as ours are looked at: peers of one network begin alike. */
+  /** Compares the end of the key first, because peers from one network share a prefix. */
   private scan(first: number, count: number): number {
     const { units, key, keyLength, stride } = this
     const at = keyLength - 2
@@ -124,7 +129,10 @@ export class Family {
     return -1
   }
 
-  /** The first of units from..end that has these 32 bits from half-word `at` on, or -1. Any range is safe. */
+  /**
+   * Returns the first unit in [from, end) that has the 32-bit `word` at element offset `at`, or -1. An
+   * out-of-bounds range is safe.
+   */
   seek(from: number, end: number, at: number, word: number): number {
     const { view, stride } = this
     if (!(from >= 0 && end * stride <= this.units.length)) return -1
@@ -135,7 +143,8 @@ export class Family {
   }
 
   /**
-   * `find` for IPv4 without the detour over `key`: one comparison of words a unit. The hot path of announces.
+   * `find` for IPv4 without going through `key`, using one word comparison per unit. This is the hot path of
+   * announces.
    */
   find4(set: Int32Array, at: number, address: number, port: number): number {
     const word = set[at + 1]!
@@ -159,8 +168,8 @@ export class Family {
   }
 
   /**
-   * A new unit with `key` (which is not in the set), the rest of it undefined; -1 at capacity, the set
-   * unchanged.
+   * Inserts a unit with `key`, which must not be in the set, and leaves its other fields uninitialized.
+   * Returns -1 without changing the set if there is no space.
    */
   insert(set: Int32Array, at: number): number {
     let word = set[at + 1]!
@@ -186,17 +195,17 @@ export class Family {
     return unit
   }
 
-  /** Everything of a unit from another table of the same kind. */
-  fill(unit: number, from: Family, its: number): void {
+  /** Copies a unit and its details from another table of the same kind. */
+  fill(unit: number, from: Family, source: number): void {
     const { stride } = this
     this.guard(unit, 1)
-    this.units.set(from.units.subarray(its * stride, (its + 1) * stride), unit * stride)
+    this.units.set(from.units.subarray(source * stride, (source + 1) * stride), unit * stride)
     if (this.details.length === 0) return
-    const at = its * DETAIL_WORDS
+    const at = source * DETAIL_WORDS
     this.details.set(from.details.subarray(at, at + DETAIL_WORDS), unit * DETAIL_WORDS)
   }
 
-  /** Takes a unit out; the last of its block or leaf fills the gap. */
+  /** Removes a unit. The last unit of its block or leaf moves into the gap. */
   remove(set: Int32Array, at: number, unit: number): void {
     const word = set[at + 1]!
     const form = formOf(word)
@@ -218,7 +227,7 @@ export class Family {
     else this.joinLeaf(set, at, hash)
   }
 
-  /** Gives back everything a set holds. */
+  /** Frees all memory of a set. */
   clear(set: Int32Array, at: number): void {
     const word = set[at + 1]!
     const form = formOf(word)
@@ -232,8 +241,8 @@ export class Family {
   }
 
   /**
-   * Lays a set anew, because its units hash otherwise now: its two words are changed last and at once, so
-   * that its size is right for whoever looks meanwhile. Returns how many units found no room.
+   * Rebuilds a set after the hash function has changed. Its two words are updated last, so concurrent readers
+   * always see the right size. Returns the number of units that did not fit.
    */
   relay(set: Int32Array, at: number): number {
     const size = sizeOf(set[at + 1]!)
@@ -267,7 +276,7 @@ export class Family {
     return lost
   }
 
-  /** Every unit of a set, in an order that only depends on the bytes. The set must not change meanwhile. */
+  /** Visits every unit of a set in a deterministic order. The set must not change meanwhile. */
   each(set: Int32Array, at: number, visit: (unit: number) => void): void {
     const form = formOf(set[at + 1]!)
     if (form === 0) return
@@ -280,7 +289,7 @@ export class Family {
       })
   }
 
-  /** Of a set with a directory: the page where units of this hash lie. */
+  /** Returns the page for a hash, in a set that has a directory. */
   leafOf(set: Int32Array, at: number, hash: number): number {
     return this.directory.words[set[at]! + slotOf(hash, formOf(set[at + 1]!) - 32)]!
   }
@@ -341,7 +350,7 @@ export class Family {
     set[at + 1] = size | ((form - 1) << 26)
   }
 
-  /** A full block of 64 becomes the only leaf of a directory of one; `insertLeaf` then splits it. */
+  /** Turns a full block of 64 units into the only leaf of a new directory. `insertLeaf` then splits it. */
   private toDirectory(set: Int32Array, at: number): boolean {
     const offset = this.directory.take(0)
     if (offset < 0) return false
@@ -399,26 +408,26 @@ export class Family {
   private split(set: Int32Array, at: number, page: number, hash: number): boolean {
     const depth = formOf(set[at + 1]!) - 32
     const local = this.pages.depth(page)
-    const twin = this.pages.takeLeaf(local + 1)
-    if (twin < 0) return false
+    const sibling = this.pages.takeLeaf(local + 1)
+    if (sibling < 0) return false
     let stay = 0
     let gone = 0
     for (let i = 0; i < PAGE; i++) {
       const unit = page * PAGE + i
-      if (((this.hashOf(unit) >>> (31 - local)) & 1) === 1) this.move(unit, twin * PAGE + gone++, 1)
+      if (((this.hashOf(unit) >>> (31 - local)) & 1) === 1) this.move(unit, sibling * PAGE + gone++, 1)
       else this.move(unit, page * PAGE + stay++, 1)
     }
     this.pages.setLeaf(page, stay, local + 1)
-    this.pages.setLeaf(twin, gone, local + 1)
+    this.pages.setLeaf(sibling, gone, local + 1)
     const span = 2 ** (depth - local)
     const first = Math.floor(slotOf(hash, depth) / span) * span + span / 2
     const root = set[at]!
     this.directory.guard(root + first, span / 2)
-    this.directory.words.fill(twin, root + first, root + first + span / 2)
+    this.directory.words.fill(sibling, root + first, root + first + span / 2)
     return true
   }
 
-  /** After a removal: joins a leaf with its buddy when both are nearly empty. */
+  /** After a removal, merges a leaf with its buddy if both are nearly empty. */
   private joinLeaf(set: Int32Array, at: number, hash: number): void {
     const depth = formOf(set[at + 1]!) - 32
     const root = set[at]!
@@ -440,7 +449,7 @@ export class Family {
     this.directory.words.fill(page, root + first, root + first + span * 2)
   }
 
-  /** A directory with few units left becomes a block again. */
+  /** Turns a directory with few remaining units back into a block. */
   private collapse(set: Int32Array, at: number): void {
     const word = set[at + 1]!
     const size = sizeOf(word)
@@ -461,7 +470,10 @@ export class Family {
   }
 }
 
-/** Runs that do not overlap. In shared memory `copyWithin` leaves compiled code, which costs more. */
+/**
+ * Copies units between non-overlapping ranges. On shared memory `copyWithin` is slower, because it calls out
+ * of compiled code.
+ */
 function copyUnits(words: Int32Array, unitWords: number, from: number, to: number, count: number): void {
   const distance = (to - from) * unitWords
   for (let q = from * unitWords, end = (from + count) * unitWords; q < end; q++)

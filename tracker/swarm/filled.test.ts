@@ -1,8 +1,9 @@
-// What is said to take memory in full does: huge pages over anything else would make a replica larger.
+// Tests that `filledParts` reports only memory that is resident. Collapsing anything else into huge pages
+// would increase memory use.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bornTable } from './born.case.ts'
+import { bootstrappedTable } from './born.case.ts'
 import { PUT, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './change.ts'
 import { mixInto } from './hashing.ts'
 import { limitsFor } from './layout.ts'
@@ -12,10 +13,10 @@ import { Table } from './table.ts'
 const PAGE_BYTES = 4096
 const PEERS = 20_000
 
-test('each page of the filled parts is written, and they hold all torrents and peers', () => {
-  const { store } = bornTable(limitsFor(64 << 20, false))
+test('every page of the filled parts has been written, and they cover all torrents and peers', () => {
+  const { store } = bootstrappedTable(limitsFor(64 << 20, false))
   const table = new Table(store)
-  // As in the log, where an IPv4 address takes one word and not four.
+  // Use the log format, where an IPv4 address takes one word instead of four.
   const logged = new Int32Array(16)
   for (let peer = 1; peer <= PEERS; peer++) {
     logged[0] = PUT | (6881 << 16)

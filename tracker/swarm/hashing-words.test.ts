@@ -1,18 +1,21 @@
-// HalfSipHash is written out where it must be fast: one plain twin says what all of these give, and fixed
-// figures say that it is what clusters have in their data.
+// Checks the unrolled HalfSipHash implementations against a simple reference, and against fixed values that
+// stored data depends on.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/random.ts'
 import { ConnectionIds, WINDOW_MS } from './connection-id.ts'
 import { Hashing } from './hashing.ts'
-import { allocate, C_HASH_KEY, C_ID_KEYS, C_LEVEL, C_TIME, limitsFor } from './layout.ts'
+import { allocate, C_CLUSTER_VERSION, C_HASH_KEY, C_ID_KEYS, C_TIME, limitsFor } from './layout.ts'
 import { Store } from './store.ts'
 
 const rotate = (x: number, by: number): number => (x << by) | (x >>> (32 - by))
 
-/** HalfSipHash-1-3 without the length word: its state after the last round. */
-function plain(key: readonly number[], words: readonly number[]): readonly [number, number, number, number] {
+/** Reference HalfSipHash-1-3 without the length word. Returns the state after the last round. */
+function referenceState(
+  key: readonly number[],
+  words: readonly number[],
+): readonly [number, number, number, number] {
   const [k0, k1, k2, k3] = key as [number, number, number, number]
   let [v0, v1, v2, v3] = [k0, k1, k2 ^ 0x6c796765, k3 ^ 0x74656462]
   const round = (): void => {
@@ -38,15 +41,15 @@ function plain(key: readonly number[], words: readonly number[]): readonly [numb
 }
 
 function hashOf(key: readonly number[], words: readonly number[]): number {
-  const [, v1, , v3] = plain(key, words)
+  const [, v1, , v3] = referenceState(key, words)
   return v1 ^ v3
 }
 
-test('whatever the fast hashes write out, they find what the plain one has stored', () => {
+test('the optimized hashes match the reference implementation', () => {
   const rng = new Random(23)
   const store = new Store(allocate(limitsFor(64 << 20, false), true))
   const { control } = store
-  control[C_LEVEL] = 2
+  control[C_CLUSTER_VERSION] = 2
   for (let round = 0; round < 2000; round++) {
     const words = Int32Array.from({ length: 9 }, () => (rng.chance(0.1) ? 0 : rng.word() | 0))
     const key = Array.from({ length: 4 }, () => rng.word() | 0)
@@ -69,7 +72,7 @@ test('whatever the fast hashes write out, they find what the plain one has store
     for (const rest of [[], [a1, a2, a3 === 0 ? 1 : a3]]) {
       const [b1 = 0, b2 = 0, b3 = 0] = rest
       const pair = control[C_ID_KEYS + 4]! <= window ? key.slice(0, 2) : key.slice(2)
-      const [v0, v1, v2, v3] = plain([...pair, ...pair], [a0, ...rest, window])
+      const [v0, v1, v2, v3] = referenceState([...pair, ...pair], [a0, ...rest, window])
       ids.make(a0, b1, b2, b3)
       assert.deepEqual([ids.lo, ids.hi], [v1 ^ v3, ((v0 ^ v2) & 0xffffff) | ((window & 0xff) << 24)])
       assert.ok(ids.check(ids.lo, ids.hi, a0, b1, b2, b3))
@@ -78,10 +81,10 @@ test('whatever the fast hashes write out, they find what the plain one has store
   }
 })
 
-test('hashes are those that data folders and snapshots of level 2 are laid by', () => {
+test('hash values match those in data directories and snapshots of cluster version 2', () => {
   const store = new Store(allocate(limitsFor(64 << 20, false), true))
   const { control } = store
-  control[C_LEVEL] = 2
+  control[C_CLUSTER_VERSION] = 2
   for (const at of [C_HASH_KEY, C_ID_KEYS]) control.set([0x03020100, 0x07060504, 0x0b0a0908, 0x0f0e0d0c], at)
   const hashing = new Hashing(control)
   assert.equal(hashing.infoHash(Int32Array.of(1, 2, 3, 4, 5), 0), 525641609)

@@ -1,6 +1,5 @@
-// What strangers choose must not choose where it lies: families of keys that an attacker would send are
-// spread as chance would spread them, in each structure, and a cluster whose level is raised is laid anew
-// under its secret without a peer, a count or a list being lost.
+// Tests resistance to hash flooding: adversarial key patterns spread like random keys in every structure.
+// Also tests that rehashing for a new cluster version loses no peer, count or list entry.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,13 +8,20 @@ import { allowed, DENY } from './access.ts'
 import { Announcer } from './announce.ts'
 import { Apply } from './apply.ts'
 import { IPV6, LEAVE, PUT, SEEDER } from './change.ts'
-import { accessEntry, BatchWriter, batchEntry, birthEntry, type HashKey, levelEntry } from './entry.ts'
+import {
+  accessEntry,
+  BatchWriter,
+  batchEntry,
+  bootstrapEntry,
+  clusterVersionEntry,
+  type HashKey,
+} from './entry.ts'
 import { formOf, sizeOf } from './family.ts'
 import { mixInto } from './hashing.ts'
 import { allocate, C_INDEX_LEVEL, C_INDEX_OLD, limitsFor, RECORD, T_LEECHERS, T_STATE } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { digest, Restorer, takeSnapshot } from './snapshot.ts'
-import { anonymous, relaid } from './snapshot-keys.ts'
+import { anonymizeSnapshot, rehashSnapshot } from './snapshot-keys.ts'
 import { Store } from './store.ts'
 
 const SEED = 0x5eed
@@ -38,15 +44,15 @@ class World {
   batches = 0
 
   constructor(level: number, key: HashKey = KEY) {
-    const { store: _, ...birth } = {
+    const { store: _, ...bootstrap } = {
       store: 0,
       clusterId: 'c'.repeat(32),
       hashSeed: SEED,
       idKey: [1, 2] as const,
     }
     this.apply.apply(
-      birthEntry({
-        ...birth,
+      bootstrapEntry({
+        ...bootstrap,
         limits: LIMITS,
         settings: { ...DEFAULT_SETTINGS, allowPrivate: 'on' },
         level,
@@ -78,7 +84,7 @@ class World {
     }
   }
 
-  /** Index slots looked at to find each torrent there is, the most and on average. */
+  /** Returns the maximum and mean number of index probes needed to find each torrent. */
   probes(): { most: number; mean: number } {
     const { store } = this
     const base = 2 ** store.control[C_INDEX_LEVEL]!
@@ -97,7 +103,7 @@ class World {
     return { most, mean: sum / count }
   }
 
-  /** Depth of the directory of the leechers of a swarm. */
+  /** Returns the directory depth of a swarm's leecher set. */
   depth(hash: readonly number[]): number {
     const k = this.store.torrent(Int32Array.from(hash), 0)
     return Math.max(0, formOf(this.store.torrents[k + T_LEECHERS + 1]!) - 32)
@@ -107,7 +113,7 @@ class World {
     return sizeOf(this.store.torrents[this.store.torrent(Int32Array.from(hash), 0) + T_LEECHERS + 1]!)
   }
 
-  /** What a client is told: counts, and all peers. */
+  /** Returns the counts and all peers of a swarm, as a client would receive them. */
   told(hash: readonly number[]): string {
     const out = new Uint16Array(60_000)
     const words = this.record(PUT, { hash, address: [0x01010101], port: 9 })
@@ -121,14 +127,17 @@ class World {
   }
 }
 
-/** Words whose old hash has the same lowest bits: found by trying, as an attacker who has the seed would. */
-function* meeting(bits: number): Generator<number> {
+/**
+ * Yields words whose version 1 hashes collide in the low bits, by brute force, as an attacker who knows the
+ * seed would.
+ */
+function* collidingWords(bits: number): Generator<number> {
   for (let word = 0; ; word++) if ((mixInto(mixInto(SEED, 7), word) & (2 ** bits - 1)) === 0) yield word
 }
 
 const COUNT = 4000
 const random = new Random(7)
-const FAMILIES: Readonly<Record<string, (i: number) => number[]>> = {
+const KEY_PATTERNS: Readonly<Record<string, (i: number) => number[]>> = {
   'a common prefix of 16 bytes': (i) => [1, 2, 3, 4, i],
   'a common suffix of 16 bytes': (i) => [i, 2, 3, 4, 5],
   'differences in the top bit and a counter': (i) => [i << 20, (i & 1) << 31, 0, 0, i],
@@ -141,15 +150,15 @@ const FAMILIES: Readonly<Record<string, (i: number) => number[]>> = {
   'counters in the third word': (i) => [0, 0, i, 0, 0],
   chance: () => Array.from({ length: 5 }, () => random.word() | 0),
 }
-const OLD_MEETING = (() => {
-  const words = meeting(12)
+const OLD_COLLISIONS = (() => {
+  const words = collidingWords(12)
   return (): number[] => [7, words.next().value as number, 0, 0, 0]
 })()
 
-test('info_hashes of whatever family are found after a few looks', () => {
+test('finds info_hashes of any pattern within a few probes', () => {
   for (const [name, family] of [
-    ...Object.entries(FAMILIES),
-    ['what met under the old hash', OLD_MEETING] as const,
+    ...Object.entries(KEY_PATTERNS),
+    ['what met under the old hash', OLD_COLLISIONS] as const,
   ]) {
     const world = new World(2)
     world.change(
@@ -160,7 +169,7 @@ test('info_hashes of whatever family are found after a few looks', () => {
   }
 })
 
-test('peers of whatever family spread over the leaves of a swarm', () => {
+test("spreads peers of any pattern evenly over a swarm's leaves", () => {
   const hash = [9, 9, 9, 9, 9]
   const words = (function* () {
     for (let port = 1; port < 65536; port++)
@@ -178,31 +187,32 @@ test('peers of whatever family spread over the leaves of a swarm', () => {
   for (const [name, family] of Object.entries(families)) {
     const world = new World(2)
     world.change(Array.from({ length: COUNT }, (_, i) => ({ hash, ...family(i) })))
-    // 64 a leaf: with chance alone 4,000 peers need some 7 or 8 bits, here and there one more.
+    // At 64 peers per leaf, 4,000 random keys need a depth of 7 or 8, occasionally one more.
     const depth = name === 'one /64' ? 0 : world.depth(hash)
     assert.ok(depth <= 10, `${name}: ${depth} bits`)
     assert.equal(world.store.peerCount, COUNT, name)
   }
 })
 
-test('lists of whatever family are searched in a few looks', () => {
-  for (const [name, family] of Object.entries(FAMILIES)) {
+test('finds access list entries of any pattern within a few probes', () => {
+  for (const [name, family] of Object.entries(KEY_PATTERNS)) {
     const world = new World(2)
     const hashes = Array.from({ length: COUNT }, (_, i) => family(i))
     world.apply.apply(accessEntry(DENY, 'replace', 1, new Uint8Array(Int32Array.from(hashes.flat()).buffer)))
-    let looks = 0
+    let probeCount = 0
     const { store } = world
     const slots = store.access.length / 6
     for (const hash of hashes) {
       let slot = store.hashOf(Int32Array.from(hash), 0) & (store.access.length / 6 - 1)
-      for (looks++; hash.some((w, j) => store.access[slot * 6 + j] !== w); slot = (slot + 1) % slots) looks++
+      for (probeCount++; hash.some((w, j) => store.access[slot * 6 + j] !== w); slot = (slot + 1) % slots)
+        probeCount++
       assert.ok(!allowed(store, Int32Array.from(hash), 0))
     }
-    assert.ok(looks / COUNT < 2, `${name}: ${looks / COUNT}`)
+    assert.ok(probeCount / COUNT < 2, `${name}: ${probeCount / COUNT}`)
   }
 })
 
-test('a raised level loses nobody: the same peers, counts and lists, on all members the same bytes', () => {
+test('raising the cluster version keeps all peers, counts and lists, with identical bytes on all members', () => {
   const rng = new Random(11)
   const worlds = [new World(1), new World(1)]
   const hashes = Array.from({ length: 40 }, (_, i) => [1, 2, 3, 4, i])
@@ -225,13 +235,13 @@ test('a raised level loses nobody: the same peers, counts and lists, on all memb
   }
   const before = hashes.map((hash) => worlds[0]!.told(hash))
   const [one, two] = worlds as [World, World]
-  // One is raised beside a snapshot that is being read; its readers' view is older than that.
+  // Raise one member's version while a snapshot is being read and while an older reader view exists.
   const reader = new World(1)
   const view = new Store(one.store.buffers)
   assert.ok(view.torrent(Int32Array.from(hashes[0]!), 0) >= 0)
   const was = digest(one.store)
   const taken = takeSnapshot(one.store)
-  for (const w of worlds) w.apply.apply(levelEntry(2, KEY))
+  for (const w of worlds) w.apply.apply(clusterVersionEntry(2, KEY))
   const restorer = new Restorer(reader.store)
   for (const chunk of taken.chunks()) restorer.add(Uint8Array.from(chunk))
   restorer.finish()
@@ -251,9 +261,10 @@ test('a raised level loses nobody: the same peers, counts and lists, on all memb
     assert.equal(view.torrent(Int32Array.from(hash), 0), one.store.torrent(Int32Array.from(hash), 0))
   assert.ok(!allowed(view, Int32Array.from(forbidden), 0))
   assert.ok(allowed(view, Int32Array.from(hashes[0]!), 0))
-  // The snapshot of before is raised to the same, and all go on alike: moves, twins, leaves.
+  // Raise the restored snapshot too. All three must then handle moves, dual-stack peers and leaves
+  // identically.
   reader.batches = one.batches
-  reader.apply.apply(levelEntry(2, KEY))
+  reader.apply.apply(clusterVersionEntry(2, KEY))
   for (const w of [one, two, reader]) {
     w.change(peers.slice(400, 3000).map((p) => ({ ...p, seeder: !(p.seeder ?? false) })))
     w.change(peers.slice(1000), LEAVE)
@@ -268,7 +279,7 @@ test('a raised level loses nobody: the same peers, counts and lists, on all memb
   assert.equal(one.store.tags.inUse, 0)
 })
 
-test('a file says nothing of the secret: the same table under two secrets makes the same file', async () => {
+test('a backup is independent of the hash key', async () => {
   const rng = new Random(3)
   const peers: Peer[] = Array.from({ length: 5000 }, (_, i) => ({
     hash: [1, 2, 3, 4, i < 3000 ? 0 : i % 300],
@@ -287,13 +298,13 @@ test('a file says nothing of the secret: the same table under two secrets makes 
     world.change(peers.slice(2900, 3100), LEAVE)
     world.apply.apply(accessEntry(DENY, 'replace', 1, list))
     const chunks: Uint8Array[] = []
-    for await (const chunk of anonymous(each(takeSnapshot(world.store).chunks()), 77))
+    for await (const chunk of anonymizeSnapshot(each(takeSnapshot(world.store).chunks()), 77))
       chunks.push(Uint8Array.from(chunk))
     files.push(Buffer.concat(chunks))
-    // And what it is made into again has all of it.
+    // A table restored from the backup has all the data.
     const again = new World(1)
     const restorer = new Restorer(again.store)
-    for await (const chunk of relaid(each(chunks), { level: 2, seed: 1, key: [4, 3, 2, 1] }))
+    for await (const chunk of rehashSnapshot(each(chunks), { level: 2, seed: 1, key: [4, 3, 2, 1] }))
       restorer.add(Uint8Array.from(chunk))
     restorer.finish()
     for (const { hash } of peers) if (rng.chance(0.05)) assert.equal(again.told(hash), world.told(hash))

@@ -1,15 +1,15 @@
-// Where an entry of a table begins to be searched, from bytes that strangers choose. From level 2 on this is
-// HalfSipHash-1-3 (Aumasson, Bernstein) with 128 bits of key and without the length word, since every input
-// of a table has the same length: all bytes count, and without the cluster's secret nobody can make two of
-// them meet. At level 1 it is the weaker mix of version 0.1.0. Refuses: to write; rehash.ts lays the tables
-// anew.
+// Hash functions of the swarm table, whose keys are chosen by untrusted clients. From cluster version 2 on,
+// this is HalfSipHash-1-3 (Aumasson and Bernstein) with a 128-bit key, so collisions cannot be constructed
+// without the cluster's secret. The length word is omitted, because all inputs of one table have the same
+// length. Cluster version 1 uses the weaker hash of release 0.1.0. rehash.ts rebuilds the tables when the
+// function changes.
 
-import { C_BIRTH, C_HASH_KEY, C_LEVEL } from './layout.ts'
+import { C_BOOTSTRAP, C_CLUSTER_VERSION, C_HASH_KEY } from './layout.ts'
 
-/** From this level on tables are keyed. */
+/** First cluster version that uses the keyed hash. */
 export const KEYED_FROM = 2
 
-/** The mix of level 1; `seed` is the cluster's. */
+/** One step of the version 1 hash, which starts from the cluster's seed. */
 export const mixInto = (h: number, word: number): number => {
   let x = Math.imul(h ^ word, 0x85ebca6b)
   x = Math.imul(x ^ (x >>> 15), 0xc2b2ae35)
@@ -18,7 +18,7 @@ export const mixInto = (h: number, word: number): number => {
 
 export class Hashing {
   declare private readonly control: Int32Array
-  /** As of which level the secret was read; -1: never. */
+  /** Cluster version at which the key was last read, or -1 if it has not been read. */
   private level = -1
   private keyed = false
   private seed = 0
@@ -26,9 +26,9 @@ export class Hashing {
   private k1 = 0
   private k2 = 0
   private k3 = 0
-  /** A key whose words lie elsewhere otherwise. */
+  /** Scratch space for inputs whose words are not contiguous. */
   private readonly scratch = new Int32Array(8)
-  /** The last IPv4 peer and the last tag with their hashes: one join asks for each several times. */
+  /** Cached hashes of the last IPv4 peer and the last tag, because one join needs each several times. */
   private address = 0
   private port = -1
   private ofPeer = 0
@@ -39,18 +39,23 @@ export class Hashing {
     this.control = control
   }
 
-  /** A view may be older than its cluster, or than its level: the secret is known from then on. */
+  /**
+   * Reloads the cluster version and key. This object may have been created before bootstrap or before the
+   * version was raised.
+   */
   refresh(): void {
     const c = this.control
-    this.level = c[C_LEVEL]!
+    this.level = c[C_CLUSTER_VERSION]!
     this.keyed = this.level >= KEYED_FROM
-    this.seed = c[C_BIRTH + 5]!
+    this.seed = c[C_BOOTSTRAP + 5]!
     this.readKey()
     this.port = -1
     this.tag = 0
   }
 
-  /** Replica thread: the tables are being laid anew, and everybody else still uses the old hash. */
+  /**
+   * Switches the replica thread to the keyed hash during a rehash, while other threads still use the old one.
+   */
   begin(): void {
     this.refresh()
     this.keyed = true
@@ -64,16 +69,16 @@ export class Hashing {
     this.k3 = c[C_HASH_KEY + 3]!
   }
 
-  /** Of the info_hash at words[at]. */
+  /** Hashes the info_hash at words[at]. */
   infoHash(words: Int32Array, at: number): number {
-    if (this.level !== this.control[C_LEVEL]) this.refresh()
+    if (this.level !== this.control[C_CLUSTER_VERSION]) this.refresh()
     if (!this.keyed) return mixInto(mixInto(this.seed, words[at]!), words[at + 1]!)
     return this.five(words, at)
   }
 
-  /** Of an IPv4 peer, all 32 bits of it positive. */
+  /** Hashes an IPv4 peer to an unsigned 32-bit number. */
   peer4(address: number, port: number): number {
-    if (this.level !== this.control[C_LEVEL]) this.refresh()
+    if (this.level !== this.control[C_CLUSTER_VERSION]) this.refresh()
     if (!this.keyed) {
       const h = mixInto(mixInto(this.seed, address), port)
       return (h ^ (h >>> 16)) >>> 0
@@ -86,11 +91,11 @@ export class Hashing {
     return this.ofPeer >>> 0
   }
 
-  /** The same of any key: its first `length` half-words, at units[at]. */
+  /** Hashes the `length` 16-bit elements at units[at] to an unsigned 32-bit number. */
   halves(units: Uint16Array, at: number, length: number): number {
     const head = units[at]! | (units[at + 1]! << 16)
     if (length === 3) return this.peer4(head, units[at + 2]!)
-    if (this.level !== this.control[C_LEVEL]) this.refresh()
+    if (this.level !== this.control[C_CLUSTER_VERSION]) this.refresh()
     const { scratch: words } = this
     if (length === 2 && head !== 0 && this.keyed) {
       if (head !== this.tag) {
@@ -110,15 +115,16 @@ export class Hashing {
     return (h ^ (h >>> 16)) >>> 0
   }
 
-  /** Of `n` words from words[at] on, at a level that keys its tables. */
+  /** Hashes `n` words starting at words[at]. Requires a cluster version with the keyed hash. */
   words(words: Int32Array, at: number, n: number): number {
-    if (this.level !== this.control[C_LEVEL]) this.refresh()
+    if (this.level !== this.control[C_CLUSTER_VERSION]) this.refresh()
     return this.mix(words, at, n)
   }
 
   /**
-   * `mix` of five words, written out: a loop takes V8 more instructions, and every announce begins with this.
-   * A copy for other words is in connection-id.ts; hashing-words.test.ts holds all against one plain twin.
+   * `mix` unrolled for five words, because every announce starts with it and V8 needs more instructions for a
+   * loop. connection-id.ts has a similar copy, and hashing-words.test.ts checks all of them against a
+   * reference.
    */
   // biome-ignore format: a round is four lines, for eyes that compare them
   private five(words: Int32Array, at: number): number {
@@ -160,7 +166,7 @@ export class Hashing {
     return v1 ^ v3
   }
 
-  /** `n` words from words[at] on. */
+  /** HalfSipHash-1-3 of `n` words starting at words[at]. */
   private mix(words: Int32Array, at: number, n: number): number {
     let v0 = this.k0
     let v1 = this.k1

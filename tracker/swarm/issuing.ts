@@ -1,6 +1,7 @@
-// The write side of credentials, for `apply` alone: adds, revokes, and turns the keys of tickets. What cannot
-// be done (a name that is taken, a full table) changes nothing and is counted: whoever proposed it looks.
-// Refuses: to draw anything; to judge times, which two members' clocks could tell otherwise.
+// Write side of the credential table, used only by the state machine: adds and revokes credentials and
+// rotates the passkey signing key. An impossible change, such as a duplicate name or a full table, is counted
+// and ignored, and the proposer checks the result. To stay deterministic, it uses neither randomness nor the
+// local clock.
 
 import type { CredentialChange } from './credential-entry.ts'
 import {
@@ -8,13 +9,13 @@ import {
   credentialsRevision,
   KINDS,
   nameWords,
+  R_CREATED,
   R_EXPIRY,
   R_FREE,
   R_HASH,
   R_KIND,
-  R_MADE,
   R_MARK,
-  R_MOST,
+  R_MAX_PEERS,
   R_NAME,
   R_NUMBER,
   ROLES,
@@ -24,27 +25,29 @@ import {
   C_ACCOUNTS,
   C_CREDENTIAL_KEYS,
   C_CREDENTIALS,
+  C_PASSKEY_GENERATION,
   C_REVOKED,
-  C_TICKET_GENERATION,
   CREDENTIAL_WORDS,
-  CREDENTIALS_MOST,
+  MAX_CREDENTIALS,
 } from './layout.ts'
 import { bufferNumber, type Store } from './store.ts'
 
 const TOP = C_CREDENTIALS + 1
 const FREE = C_CREDENTIALS + 2
 const IN_USE = C_CREDENTIALS + 3
-/** Words of a key in `control`: the ticket key, the one before it, the client keys' secret. */
+/**
+ * Size of each key in `control`: the passkey signing key, its predecessor, and the secret for client keys.
+ */
 const KEY_WORDS = 8
 const PREVIOUS = C_CREDENTIAL_KEYS + KEY_WORDS
 const CLIENT_SECRET = C_CREDENTIAL_KEYS + 2 * KEY_WORDS
-/** Numbers that a slot gives one after the other. */
+/** Number of times that a slot can be used. */
 const GENERATIONS = 0xffff
 const BUFFER = bufferNumber('credentials')
 
 export class Issuing {
   private readonly store: Store
-  /** Records by kind and name, of the table as it was at `revision`. */
+  /** Index from kind and name to record offset, valid for the table at `revision`. */
   private readonly names = new Map<string, number>()
   private revision = -1
 
@@ -64,11 +67,11 @@ export class Issuing {
     this.revision = credentialsRevision(store)
   }
 
-  private add(wish: CredentialChange & { do: 'add' }): void {
+  private add(request: CredentialChange & { do: 'add' }): void {
     const { store } = this
     const c = store.control
-    const kind = KINDS.indexOf(wish.kind)
-    const name = nameWords(wish.name)
+    const kind = KINDS.indexOf(request.kind)
+    const name = nameWords(request.name)
     const key = keyOf(kind, name)
     const k = kind <= 0 || name[0] === 0 || this.names.has(key) ? -1 : this.take()
     if (k < 0) {
@@ -76,24 +79,27 @@ export class Issuing {
       return
     }
     const words = new Int32Array(CREDENTIAL_WORDS)
-    words[R_KIND] = kind | (Math.max(0, ROLES.indexOf(wish.role)) << 8)
+    words[R_KIND] = kind | (Math.max(0, ROLES.indexOf(request.role)) << 8)
     const generation = store.credentials[k + R_NUMBER]! >>> 16
     words[R_NUMBER] = (k / CREDENTIAL_WORDS) | ((generation + 1) << 16)
-    words[R_EXPIRY] = wish.expirySeconds
-    words[R_MADE] = wish.madeSeconds
-    words[R_MOST] = wish.peersMost
-    words[R_MARK] = wish.mark
-    words.set(wish.kind === 'token' ? wordsOfHex(wish.tokenHash, 8) : wordsOfHex(wish.infoHash, 5), R_HASH)
+    words[R_EXPIRY] = request.expirySeconds
+    words[R_CREATED] = request.madeSeconds
+    words[R_MAX_PEERS] = request.peersMost
+    words[R_MARK] = request.mark
+    words.set(
+      request.kind === 'token' ? wordsOfHex(request.tokenHash, 8) : wordsOfHex(request.infoHash, 5),
+      R_HASH,
+    )
     words.set(name, R_NAME)
     this.write(k, words)
     this.names.set(key, k)
     c[IN_USE]!++
-    const spare = wordsOfHex(wish.spare, 2 * KEY_WORDS)
+    const spare = wordsOfHex(request.spare, 2 * KEY_WORDS)
     if (isZero(c, C_CREDENTIAL_KEYS)) this.rotate(spare.subarray(0, KEY_WORDS))
     if (isZero(c, CLIENT_SECRET)) c.set(spare.subarray(KEY_WORDS), CLIENT_SECRET)
   }
 
-  /** Word offset of a free record; -1: there is none. */
+  /** Allocates a record and returns its word offset, or -1 if the table is full. */
   private take(): number {
     const c = this.store.control
     const free = c[FREE]! - 1
@@ -101,7 +107,7 @@ export class Issuing {
       c[FREE] = this.store.credentials[free * CREDENTIAL_WORDS + R_FREE]!
       return free * CREDENTIAL_WORDS
     }
-    if (c[TOP]! >= CREDENTIALS_MOST) return -1
+    if (c[TOP]! >= MAX_CREDENTIALS) return -1
     return c[TOP]!++ * CREDENTIAL_WORDS
   }
 
@@ -123,10 +129,10 @@ export class Issuing {
     const c = this.store.control
     c.copyWithin(PREVIOUS, C_CREDENTIAL_KEYS, PREVIOUS)
     c.set(key, C_CREDENTIAL_KEYS)
-    c[C_TICKET_GENERATION]!++
+    c[C_PASSKEY_GENERATION]!++
   }
 
-  /** All but its sequence, between two steps of that. */
+  /** Overwrites a record under its seqlock. */
   private write(k: number, words: Int32Array): void {
     const { credentials, cow } = this.store
     if (cow.active) cow.before(BUFFER, k * 4, (k + CREDENTIAL_WORDS) * 4)
@@ -148,12 +154,13 @@ export class Issuing {
 }
 
 /**
- * For a table that nobody reads yet and that leaves the cluster (copy.ts): tickets and keys with all that was
- * counted, under their numbers, but no secret. Who may command a cluster is not said by a file: tokens stay.
+ * Copies the credentials into a backup table that has no readers yet (copy.ts). Passkeys and client keys keep
+ * their numbers and totals, but no secrets are copied. Tokens are left out, so that a backup cannot grant
+ * control of a cluster.
  */
 export function copyCredentials(from: Store, to: Store): void {
   const [a, b] = [from.control, to.control]
-  b[C_TICKET_GENERATION] = a[C_TICKET_GENERATION]!
+  b[C_PASSKEY_GENERATION] = a[C_PASSKEY_GENERATION]!
   for (const word of [C_CREDENTIALS, TOP, FREE, IN_USE]) b[word] = a[word]!
   to.credentials.set(from.credentials.subarray(0, a[TOP]! * CREDENTIAL_WORDS))
   for (let slot = 0; slot < a[TOP]!; slot++) {
@@ -165,8 +172,9 @@ export function copyCredentials(from: Store, to: Store): void {
 }
 
 /**
- * A record whose credential is gone, first in the free list of `control`. One that has used up its numbers
- * stays out of it for good: the next number would let in again whoever had its first ticket.
+ * Returns an empty record for a removed credential and pushes its slot onto the free list in `control`. A
+ * slot that has used all generations is retired instead, because reusing a number would make its first
+ * passkey valid again.
  */
 function emptied(number: number, control: Int32Array): Int32Array {
   const words = new Int32Array(CREDENTIAL_WORDS)
@@ -178,7 +186,7 @@ function emptied(number: number, control: Int32Array): Int32Array {
   return words
 }
 
-/** Whole records as bytes, and what tokens are known by taken out. */
+/** Returns a copy of whole records with the token hashes zeroed. */
 export function withoutTokens(records: Uint8Array): Uint8Array {
   const copy = Uint8Array.from(records)
   const words = new Int32Array(copy.buffer)

@@ -1,16 +1,16 @@
-// Tables with room for more than 2^25 peers: "still here" reaches the right one wherever it lies, and the
-// words of smaller tables are those that older logs hold.
+// Tests tables with capacity for more than 2^25 peers: a refresh reaches the right peer in any slot, and
+// smaller tables keep the refresh encoding of older logs.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Announcer, NONE, REFRESH } from './announce.ts'
-import { bornTable } from './born.case.ts'
+import { bootstrappedTable } from './born.case.ts'
 import { compact, PUT } from './change.ts'
 import { C_BUCKET, C_FAMILIES, F_TOP, limitsFor, PAGE } from './layout.ts'
 
-/** A peer joins at this unit and says "still here" a bucket later; returns the word. */
+/** Stores a peer in the given unit and refreshes it one time bucket later. Returns the refresh word. */
 function refreshAt(unit: number, units: number): number {
-  const { store, apply } = bornTable({ ...limitsFor(1 << 20, false), pages4: units / PAGE })
+  const { store, apply } = bootstrappedTable({ ...limitsFor(1 << 20, false), pages4: units / PAGE })
   store.control[C_FAMILIES + F_TOP] = unit / PAGE
   const record = Int32Array.of(PUT | (6881 << 16), 0x04030201, 0, 0, 0, 1, 2, 3, 4, 5, 77)
   const logged = new Int32Array(8)
@@ -33,6 +33,6 @@ test('a refresh reaches its peer in every quarter of the largest table', () => {
   refreshAt(2 ** 25, 2 ** 25 + PAGE)
 })
 
-test('up to 2^25 units a touch is the word that it was in version 0.4.0', () => {
+test('up to 2^25 units, the refresh word is the same as in release 0.4.0', () => {
   assert.equal(refreshAt(2 ** 25 - PAGE, 2 ** 25), 1442840512)
 })

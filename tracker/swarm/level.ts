@@ -1,23 +1,24 @@
-// The behaviour level of a cluster: by which rules `apply` reads the log. It is replicated, and raised once
-// all members support the next one (docs/decisions/0009-levels.md), so that members of two versions never
-// come to different tables from the same log. Refuses: to go down again.
+// The cluster version (`level` in flags and APIs) selects the rules by which the state machine applies the
+// log. It is replicated, never decreases, and is raised only once all members support the next one
+// (docs/decisions/0009-levels.md). Members that run different releases therefore build identical tables from
+// the same log.
 //
-//   1  version 0.1.0
-//   2  tables keyed by all bytes and a secret of the cluster (keyed-hash.ts); a client that keeps its address
-//      and changes its port has moved (table.ts)
-//   3  publications (publications.ts); swarms restored into a running cluster (sheets.ts, replace.ts);
-//      browsers (web-peers.ts)
-//   4  credentials and what is counted of them (credentials.ts, accounts.ts); denied networks
+//   1  release 0.1.0
+//   2  tables hash all key bytes with a cluster secret (hashing.ts); a client that keeps its address
+//      and changes its port counts as moved (table.ts)
+//   3  publications (publications.ts); restore into a running cluster (sheets.ts, replace.ts);
+//      WebSocket peers (web-peers.ts)
+//   4  credentials and their accounting (credentials.ts, accounts.ts); denied networks
 
-/** The highest level that this program knows. */
-export const LEVEL = 4
+/** The highest cluster version that this release supports. */
+export const MAX_CLUSTER_VERSION = 4
 
-/** The log, or a snapshot, asks for rules that this program does not know. */
+/** The log or a snapshot needs a cluster version that this release does not support. */
 export class LevelUnknown extends Error {
   override readonly name = 'LevelUnknown'
   constructor(level: number) {
     super(
-      `this cluster works at level ${level}, this version knows levels up to ${LEVEL}: ` +
+      `this cluster works at level ${level}, this version knows levels up to ${MAX_CLUSTER_VERSION}: ` +
         'install a version at least as new as that of the other replicas',
     )
   }

@@ -1,5 +1,5 @@
-// The swarm table as a machine that a log drives: apply, snapshot, restore. Has the shape that replica/ asks
-// for, without either knowing the other. Refuses: to know who wrote the log.
+// Exposes the swarm table as a Raft state machine with apply, snapshot and restore. It matches the interface
+// that replica/ expects structurally, so neither imports the other.
 
 import { Apply, type ApplyEvents } from './apply.ts'
 import { isStaged, Restorer, takeSnapshot } from './snapshot.ts'
@@ -13,8 +13,8 @@ export class SwarmMachine {
   private readonly onApplied: (index: number) => void
 
   /**
-   * `onApplied`: after the committed entries of one Ready; outcomes become visible there. `readLog`: for
-   * sheets that wait.
+   * `onApplied` is called after the committed entries of one Ready have been applied, and publishes their
+   * outcomes. `readLog` reads staged restore chunks back from the log.
    */
   constructor(store: Store, events: ApplyEvents, onApplied: (index: number) => void, readLog: ReadLog) {
     this.store = store
@@ -27,7 +27,7 @@ export class SwarmMachine {
     this.log.apply(data, index)
   }
 
-  /** The log is to keep the entries from this one on; Infinity: it need not. */
+  /** The first log index that must not be compacted, or Infinity if there is no restriction. */
   get keeps(): number {
     return this.staging.keeps
   }
@@ -59,7 +59,7 @@ export class SwarmMachine {
     restorer.finish()
   }
 
-  /** The cluster's clock, milliseconds. */
+  /** Cluster time in milliseconds. */
   get timeMs(): number {
     return this.store.timeMs
   }

@@ -1,5 +1,5 @@
-// The swarm table's slow, obvious twin, in maps and strings: what the real one must agree with. For tests and
-// the simulator only. Refuses: to be fast, and capacity.
+// Reference model of the swarm table, built from maps and strings, for tests and the simulator. The real
+// table must agree with it. It is slow and has no capacity limits.
 
 import { BUCKET_MS } from './layout.ts'
 
@@ -9,10 +9,10 @@ export type ModelPeer = {
   seeder: boolean
   tag: number
   bucket: number
-  /** Where it is kept, else ''. */
+  /** The peer_id if the table stores details, otherwise ''. */
   readonly peerId: string
 }
-/** `homes`: the lives of members that have a socket of it, each as `member/life`. */
+/** `homes` holds the member incarnations that have a socket of this browser, as `member/incarnation`. */
 type ModelBrowser = { seeder: boolean; readonly homes: Set<string> }
 export type ModelSwarm = {
   readonly peers: Map<string, ModelPeer>
@@ -23,10 +23,13 @@ export type ModelSwarm = {
 export class Model {
   readonly swarms = new Map<string, ModelSwarm>()
   bucket = 0
-  /** The replicated level: from 2 on a client that keeps its address and changes its port has moved. */
+  /**
+   * The cluster version. From version 2 on, a client that keeps its address and changes its port counts as
+   * moved.
+   */
   level = 1
 
-  /** Must an announce go through the log, or is it "still here"? */
+  /** True if an announce must be committed, false if it only refreshes the peer. */
   isChange(
     hash: string,
     address: string,
@@ -39,7 +42,7 @@ export class Model {
     const peer = this.swarms.get(hash)?.peers.get(address)
     if (event || peer === undefined || peer.seeder !== seeder) return true
     if (peer.tag !== tag && (peer.tag === 0 || peer.peerId !== peerId)) return true
-    // The last quarter of two intervals: a touch that is lost there would cost the peer.
+    // In the last quarter of the lifetime (two intervals), a lost refresh would expire the peer.
     return (this.bucket - peer.bucket) * BUCKET_MS > intervalSeconds * 1500
   }
 
@@ -68,8 +71,9 @@ export class Model {
             known = true
           }
         }
-    const twin = own === 0 ? undefined : [...swarm.peers.values()].find((p) => p.tag === own && p.v6 !== v6)
-    if (seeder && !wasSeeder && (known || event) && twin?.seeder !== true) swarm.completed++
+    const otherFamily =
+      own === 0 ? undefined : [...swarm.peers.values()].find((p) => p.tag === own && p.v6 !== v6)
+    if (seeder && !wasSeeder && (known || event) && otherFamily?.seeder !== true) swarm.completed++
     swarm.peers.delete(address)
     swarm.peers.set(address, { address, v6, seeder, tag: own, bucket: this.bucket, peerId })
   }
@@ -77,29 +81,29 @@ export class Model {
   private swarm(hash: string): ModelSwarm {
     const known = this.swarms.get(hash)
     if (known !== undefined) return known
-    const made = { peers: new Map(), browsers: new Map(), completed: 0 }
-    this.swarms.set(hash, made)
-    return made
+    const created = { peers: new Map(), browsers: new Map(), completed: 0 }
+    this.swarms.set(hash, created)
+    return created
   }
 
-  putBrowser(hash: string, peerId: string, seeder: boolean, event: boolean, home: string): void {
+  putBrowser(hash: string, peerId: string, seeder: boolean, event: boolean, owner: string): void {
     const swarm = this.swarm(hash)
     const old = swarm.browsers.get(peerId)
     if (seeder && old?.seeder !== true && (old !== undefined || event)) swarm.completed++
-    swarm.browsers.set(peerId, { seeder, homes: new Set([...(old?.homes ?? []), home]) })
+    swarm.browsers.set(peerId, { seeder, homes: new Set([...(old?.homes ?? []), owner]) })
   }
 
-  leaveBrowser(hash: string, peerId: string, home: string): void {
+  leaveBrowser(hash: string, peerId: string, owner: string): void {
     const browsers = this.swarms.get(hash)?.browsers
     const browser = browsers?.get(peerId)
-    browser?.homes.delete(home)
+    browser?.homes.delete(owner)
     if (browser?.homes.size === 0) browsers!.delete(peerId)
   }
 
-  /** A life of a member has no sockets any more. */
-  endHome(home: string): void {
+  /** Removes all sockets of a member incarnation. */
+  endHome(owner: string): void {
     for (const [hash, { browsers }] of this.swarms)
-      for (const peerId of [...browsers.keys()]) this.leaveBrowser(hash, peerId, home)
+      for (const peerId of [...browsers.keys()]) this.leaveBrowser(hash, peerId, owner)
   }
 
   leave(hash: string, address: string, v6: boolean, tag: number): void {
@@ -124,18 +128,20 @@ export class Model {
         if (this.bucket - peer.bucket > lifeBuckets) swarm.peers.delete(key)
   }
 
-  /** Seeders and leechers, twins once: a seeder if either is. */
+  /**
+   * Returns a swarm's counts. A dual-stack client counts once, as a seeder if either of its addresses is one.
+   */
   counts(hash: string): { seeders: number; leechers: number; completed: number } {
     const swarm = this.swarms.get(hash)
     if (swarm === undefined) return { seeders: 0, leechers: 0, completed: 0 }
-    const people = new Map<string, boolean>()
+    const clients = new Map<string, boolean>()
     for (const peer of swarm.peers.values()) {
-      const who = peer.tag === 0 ? peer.address : `tag ${peer.tag}`
-      people.set(who, (people.get(who) ?? false) || peer.seeder)
+      const clientKey = peer.tag === 0 ? peer.address : `tag ${peer.tag}`
+      clients.set(clientKey, (clients.get(clientKey) ?? false) || peer.seeder)
     }
-    for (const [peerId, { seeder }] of swarm.browsers) people.set(`browser ${peerId}`, seeder)
-    const seeders = [...people.values()].filter((s) => s).length
-    return { seeders, leechers: people.size - seeders, completed: swarm.completed }
+    for (const [peerId, { seeder }] of swarm.browsers) clients.set(`browser ${peerId}`, seeder)
+    const seeders = [...clients.values()].filter((s) => s).length
+    return { seeders, leechers: clients.size - seeders, completed: swarm.completed }
   }
 }
 

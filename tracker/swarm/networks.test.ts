@@ -1,4 +1,5 @@
-// Denied networks by seeds: what a thread lays out for itself against a look at each network in turn.
+// Tests the denied networks list, and compares its optimized lookup with a linear scan on seeded random
+// networks.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,7 +10,7 @@ import { allocate, limitsFor } from './layout.ts'
 import { DeniedNetworks, deniedNetworks, networksState } from './networks.ts'
 import { Store } from './store.ts'
 
-const world = () => {
+const setUp = () => {
   const store = new Store(allocate(limitsFor(1 << 20, false), true))
   const apply = new Apply(store, { part: () => {}, batch: () => {} })
   let revision = 0
@@ -22,8 +23,8 @@ const world = () => {
 
 const four = (text: string): number => new Int32Array(parseNetwork(text)!.slice(16).buffer)[0]!
 
-test('lists are replaced, added to, taken from and ended', () => {
-  const { store, change } = world()
+test('supports replace, add, remove and off', () => {
+  const { store, change } = setUp()
   const denied = new DeniedNetworks(store)
   const denies = (text: string): boolean => {
     denied.refresh()
@@ -45,19 +46,19 @@ test('lists are replaced, added to, taken from and ended', () => {
 })
 
 for (const seed of [1, 2, 3])
-  test(`nested, neighbouring and single ones, of both families (seed ${seed})`, () => {
+  test(`matches a linear scan for nested, adjacent and single-address networks of both families (seed ${seed})`, () => {
     let state = seed
-    const chance = (below: number): number => {
+    const random = (below: number): number => {
       state = (Math.imul(state, 1664525) + 1013904223) | 0
       return Math.floor(((state >>> 0) / 2 ** 32) * below)
     }
-    // Few different bytes, so that networks meet.
-    const byte = (): number => [0, 1, 127, 128, 255][chance(5)]!
+    // Use few distinct byte values, so that networks overlap.
+    const byte = (): number => [0, 1, 127, 128, 255][random(5)]!
     const v4 = (): string => [byte(), byte(), byte(), byte()].join('.')
     const v6 = (): string => Array.from({ length: 8 }, () => ((byte() << 8) | byte()).toString(16)).join(':')
-    const { store, change } = world()
+    const { store, change } = setUp()
     const networks = Array.from({ length: 200 }, () =>
-      chance(2) === 0 ? `${v4()}/${4 + chance(29)}` : `${v6()}/${4 + chance(125)}`,
+      random(2) === 0 ? `${v4()}/${4 + random(29)}` : `${v6()}/${4 + random(125)}`,
     ).map((text) => parseNetwork(text)!)
     change('replace', ...networks)
     const denied = new DeniedNetworks(store)
@@ -74,11 +75,11 @@ for (const seed of [1, 2, 3])
       const text = n % 2 === 0 ? v4() : v6()
       const address = parseNetwork(text)!
       const [, a0, a1, a2, a3] = new Int32Array(address.slice().buffer)
-      // A network of IPv6 covers no IPv4 client, however it is written.
-      const mine = rows.filter((row) => n % 2 !== 0 || row[3]! > 96)
-      const expected = mine.some((row) => covers(row, address))
-      const told = n % 2 === 0 ? denied.denies4(a3!) : denied.denies6(a0!, a1!, a2!, a3!)
-      assert.equal(told, expected, text)
+      // An IPv6 network never covers an IPv4 client, even if it contains the IPv4-mapped range.
+      const candidates = rows.filter((row) => n % 2 !== 0 || row[3]! > 96)
+      const expected = candidates.some((row) => covers(row, address))
+      const actual = n % 2 === 0 ? denied.denies4(a3!) : denied.denies6(a0!, a1!, a2!, a3!)
+      assert.equal(actual, expected, text)
       found[expected ? 'yes' : 'no']++
     }
     assert.ok(found.yes > 100 && found.no > 100)

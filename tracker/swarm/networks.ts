@@ -1,20 +1,23 @@
-// Networks whose datagrams and connections are dropped, replicated as the access lists are: rows of five
-// words (wire/network.ts), sorted, without gaps, under one sequence number. Each front end lays them out for
-// itself, merged, for a look per datagram. Refuses: to grow beyond its buffer.
+// The replicated list of denied networks, whose datagrams and connections are dropped. It is a sorted array
+// of five-word rows (wire/network.ts) with a fixed capacity, guarded by a seqlock. Each front end builds its
+// own merged ranges from it, for a fast lookup per datagram.
 
 import type { AccessList, AccessOperation } from './access.ts'
-import { C_NETWORKS, NETWORK_WORDS, NETWORKS_MOST } from './layout.ts'
+import { C_NETWORKS, MAX_DENIED_NETWORKS, NETWORK_WORDS } from './layout.ts'
 import { bufferNumber, type Store } from './store.ts'
 
-/** Words at C_NETWORKS: sequence (odd: being written), rows, in force, revision. */
+/**
+ * Control words at C_NETWORKS: seqlock sequence (odd while being written), number of rows, active flag,
+ * revision.
+ */
 const SEQUENCE = C_NETWORKS
 const ROWS = C_NETWORKS + 1
 const ACTIVE = C_NETWORKS + 2
 const REVISION = C_NETWORKS + 3
-/** Beside ALLOW and DENY, where lists are named by a number. */
+/** The list number of the denied networks, alongside ALLOW and DENY. */
 export const DENIED_NETWORKS = 3
 export type AnyList = AccessList | typeof DENIED_NETWORKS
-/** The level from which on `apply` knows this list. */
+/** First cluster version that supports this list. */
 export const NETWORKS_FROM = 4
 
 export const networksState = ({ control }: Store) => ({
@@ -23,10 +26,10 @@ export const networksState = ({ control }: Store) => ({
   revision: control[REVISION]! >>> 0,
 })
 
-/** Changes whenever the list does; odd while it is being written. */
+/** Returns a number that changes with every modification of the list and is odd during one. */
 export const networksSequence = ({ control }: Store): number => Atomics.load(control, SEQUENCE)
 
-/** 20 bytes each, sorted. */
+/** Returns the denied networks, sorted, with 20 bytes each. */
 export function deniedNetworks(store: Store): Uint8Array[] {
   for (;;) {
     const sequence = Atomics.load(store.control, SEQUENCE)
@@ -38,8 +41,8 @@ export function deniedNetworks(store: Store): Uint8Array[] {
 }
 
 /**
- * Replica thread: changes the list. A revision that is not newer is ignored (0: next). False when ignored, or
- * when there would be too many.
+ * Changes the list. Call on the replica thread. Revision 0 means the next revision. Returns false without a
+ * change if `revision` is not newer than the list's, or if the list would be too long.
  */
 export function changeNetworks(
   store: Store,
@@ -58,7 +61,7 @@ export function changeNetworks(
     if (operation === 'remove') rows.delete(row.join())
     else if (operation !== 'off') rows.set(row.join(), row)
   }
-  if (rows.size > NETWORKS_MOST) return false
+  if (rows.size > MAX_DENIED_NETWORKS) return false
   const sorted = [...rows.values()].sort((a, b) => byBytes(a, b, 0))
   const bytes = new Uint8Array(store.buffers.networks)
   const end = Math.max(sorted.length, control[ROWS]!) * 20
@@ -75,7 +78,10 @@ export function changeNetworks(
   return true
 }
 
-/** From byte `first` on, round: 4 has the address before the prefix length. */
+/**
+ * Compares two rows bytewise, starting at byte `first` and wrapping around. Starting at 4 sorts by address
+ * and then by prefix length.
+ */
 function byBytes(a: Uint8Array, b: Uint8Array, first: number): number {
   for (let i = first; i < first + 20; i++) {
     const less = a[i % 20]! - b[i % 20]!
@@ -87,18 +93,18 @@ function byBytes(a: Uint8Array, b: Uint8Array, first: number): number {
 const swap = (x: number): number =>
   (((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)) >>> 0
 
-/** One thread's view: which addresses are denied. `refresh` now and then. */
+/** One thread's lookup structure for denied addresses. Call `refresh` periodically. */
 export class DeniedNetworks {
-  /** Is there any? One look where the list is empty. */
+  /** False if the list is empty, which lets callers skip the lookup. */
   any = false
   private sequence = 0
   private readonly store: Store
-  /** Of IPv4: first and last address of each range, as numbers; none overlap. */
-  private four = new Uint32Array(0)
-  /** By the first two bytes of an IPv4 address: is a range there? */
-  private readonly near = new Uint8Array(1 << 13)
-  /** Of IPv6: four words of the first, four of the last address of each range. */
-  private six = new Uint32Array(0)
+  /** First and last address of each IPv4 range, as numbers. The ranges are sorted and disjoint. */
+  private ranges4 = new Uint32Array(0)
+  /** Bitmap with one bit per IPv4 /16, set if any range intersects it. */
+  private readonly prefixBitmap = new Uint8Array(1 << 13)
+  /** First and last address of each IPv6 range, with four words each. */
+  private ranges6 = new Uint32Array(0)
 
   constructor(store: Store) {
     this.store = store
@@ -108,46 +114,47 @@ export class DeniedNetworks {
   refresh(): void {
     const sequence = Atomics.load(this.store.control, SEQUENCE)
     if (sequence === this.sequence || (sequence & 1) === 1) return
-    const four: number[] = []
-    const six: number[] = []
-    this.near.fill(0)
+    const ranges4: number[] = []
+    const ranges6: number[] = []
+    this.prefixBitmap.fill(0)
     for (const row of deniedNetworks(this.store).sort((a, b) => byBytes(a, b, 4))) {
       const words = new DataView(row.buffer, row.byteOffset, 20)
       const prefix = words.getUint32(0)
       const first = [4, 8, 12, 16].map((at) => words.getUint32(at))
-      // What lies in the last range is covered by it.
+      // Networks that lie inside the previous range are skipped below.
       const last = first.map((word, i) => {
         const kept = Math.min(32, Math.max(0, prefix - i * 32))
         return kept === 32 ? word : (word | (0xffffffff >>> kept)) >>> 0
       })
       const mapped = prefix > 96 && first[0] === 0 && first[1] === 0 && first[2] === 0xffff
       if (!mapped) {
-        if (six.length === 0 || compare(six, six.length - 4, first) < 0) six.push(...first, ...last)
-      } else if (four.length === 0 || four.at(-1)! < first[3]!) {
-        four.push(first[3]!, last[3]!)
+        if (ranges6.length === 0 || compare(ranges6, ranges6.length - 4, first) < 0)
+          ranges6.push(...first, ...last)
+      } else if (ranges4.length === 0 || ranges4.at(-1)! < first[3]!) {
+        ranges4.push(first[3]!, last[3]!)
         for (let high = first[3]! >>> 16; high <= last[3]! >>> 16; high++)
-          this.near[high >>> 3]! |= 1 << (high & 7)
+          this.prefixBitmap[high >>> 3]! |= 1 << (high & 7)
       }
     }
-    this.four = Uint32Array.from(four)
-    this.six = Uint32Array.from(six)
-    this.any = four.length + six.length > 0
-    // What was read is at least as new as this.
+    this.ranges4 = Uint32Array.from(ranges4)
+    this.ranges6 = Uint32Array.from(ranges6)
+    this.any = ranges4.length + ranges6.length > 0
+    // The rows just read are at least as new as this sequence.
     this.sequence = sequence
   }
 
-  /** An address as change records have it: IPv4 in word 0, IPv6 in four. */
+  /** True if the address is denied. It is in change record format: IPv4 in word 0, IPv6 in four words. */
   denies(v6: boolean, words: Int32Array): boolean {
     if (!this.any) return false
     return v6 ? this.denies6(words[0]!, words[1]!, words[2]!, words[3]!) : this.denies4(words[0]!)
   }
 
-  /** A raw word, in network order. */
+  /** True if the IPv4 address, a word in network order, is denied. */
   denies4(word: number): boolean {
     const address = swap(word)
     const high = address >>> 16
-    if ((this.near[high >>> 3]! & (1 << (high & 7))) === 0) return false
-    const { four } = this
+    if ((this.prefixBitmap[high >>> 3]! & (1 << (high & 7))) === 0) return false
+    const { ranges4: four } = this
     let [low, end] = [0, four.length >> 1]
     while (low < end) {
       const middle = (low + end) >> 1
@@ -157,9 +164,9 @@ export class DeniedNetworks {
     return low * 2 < four.length && four[low * 2]! <= address
   }
 
-  /** Four raw words of an IPv6 address. */
+  /** True if the IPv6 address, four words in network order, is denied. */
   denies6(a0: number, a1: number, a2: number, a3: number): boolean {
-    const { six } = this
+    const { ranges6: six } = this
     if (six.length === 0) return false
     const address = [swap(a0), swap(a1), swap(a2), swap(a3)]
     let [low, end] = [0, six.length >> 3]
@@ -172,7 +179,7 @@ export class DeniedNetworks {
   }
 }
 
-/** Four words at words[at], and an address: below 0 where they are less. */
+/** Compares the four words at words[at] with an address. The result is negative if the words are less. */
 function compare(words: ArrayLike<number>, at: number, address: readonly number[]): number {
   for (let i = 0; i < 4; i++) if (words[at + i] !== address[i]) return words[at + i]! - address[i]!
   return 0

@@ -1,17 +1,20 @@
-// The allocator of one family of units (IPv4 peers, IPv6 peers, tags): pages of 64 units, cut into blocks of
-// one of twelve sizes or used whole. Like malloc's size classes, but every list lies in shared memory, so
-// that equal logs give equal bytes. Refuses: to know what a unit holds.
+// Allocator for one family of units (IPv4 peers, IPv6 peers or tags). Each page of 64 units is either divided
+// into blocks of one of twelve size classes, as in malloc, or used whole as a leaf. All free lists are in
+// shared memory, so equal logs give equal bytes.
 //
-// Page words: 0 kind (0 free, 1-12 cut into blocks of CAPS[kind - 1], 31 a leaf) | count << 8 | depth << 16;
-// 1-2 bit mask of free block slots; 3 next, 4 previous page + 1 in the list of partly used (or free) pages.
+// Metadata words of a page:
+//   0    kind | count << 8 | depth << 16; kind is 0 (free), 1-12 (blocks of CAPS[kind - 1]) or 31 (leaf)
+//   1-2  bit mask of free blocks
+//   3    next page + 1 in the list of partly used or free pages
+//   4    previous page + 1
 
 import type { CopyOnWrite } from './cow.ts'
 import * as layout from './layout.ts'
 
 const { C_FAMILIES, F_FREE, F_PARTIAL, F_TOP, FAMILY_WORDS, PAGE, PAGE_WORDS } = layout
 
-/** Units a block of kind k + 1 holds. */
-export const CAPS = [1, 2, 3, 4, 6, 8, 10, 12, 16, 21, 32, 64] as const
+/** CAPS[k] is the number of units in a block of kind k + 1. */
+const CAPS = [1, 2, 3, 4, 6, 8, 10, 12, 16, 21, 32, 64] as const
 export const WHOLE = CAPS.length
 const LEAF = 31
 /** CAPS as a typed array, indexed by kind. */
@@ -26,7 +29,7 @@ export class Pages {
   declare private readonly cow: CopyOnWrite
   declare private readonly buffer: number
 
-  /** `buffer`: number of the page words' buffer for copy on write. */
+  /** `buffer` is the number that identifies the metadata buffer for copy-on-write. */
   constructor(
     words: SharedArrayBuffer,
     control: Int32Array<SharedArrayBuffer>,
@@ -43,12 +46,12 @@ export class Pages {
     this.buffer = buffer
   }
 
-  /** Peers in a leaf page. */
+  /** Returns the number of units in a leaf page. */
   count(page: number): number {
     return (this.words[page * PAGE_WORDS]! >>> 8) & 0xff
   }
 
-  /** Hash bits that all peers of a leaf share. */
+  /** Returns a leaf's local depth: the number of leading hash bits that all its units share. */
   depth(page: number): number {
     return (this.words[page * PAGE_WORDS]! >>> 16) & 0xff
   }
@@ -58,12 +61,12 @@ export class Pages {
     this.words[page * PAGE_WORDS] = LEAF | (count << 8) | (depth << 16)
   }
 
-  /** Pages ever used: everything above is untouched. */
+  /** High-water mark. Pages from this number on have never been used. */
   get top(): number {
     return this.control[this.base + F_TOP]!
   }
 
-  /** A whole page as an empty leaf, or -1 at capacity. */
+  /** Allocates a whole page as an empty leaf. Returns -1 if none is free. */
   takeLeaf(depth: number): number {
     const page = this.takePage()
     if (page >= 0) this.setLeaf(page, 0, depth)
@@ -74,7 +77,7 @@ export class Pages {
     this.freePage(page)
   }
 
-  /** First unit of a free block of `kind`, or -1 at capacity. */
+  /** Allocates a block of `kind` and returns its first unit, or -1 if there is no space. */
   take(kind: number): number {
     let page = this.control[this.base + F_PARTIAL + kind - 1]! - 1
     if (page < 0) {
@@ -97,7 +100,7 @@ export class Pages {
     return page * PAGE + (half === 1 ? bit : bit + 32) * CAP_OF[kind]!
   }
 
-  /** Gives a block back; a page without blocks goes back too. */
+  /** Frees a block, and also its page if that becomes empty. */
   free(unit: number, kind: number): void {
     const page = Math.floor(unit / PAGE)
     this.guard(page)

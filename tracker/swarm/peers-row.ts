@@ -1,5 +1,5 @@
-// A torrent with its peers, read beside the writer in one piece: where each is, and what it said of itself
-// where the cluster keeps that. Refuses: more peers than its limit; they are counted.
+// Reads a torrent and its peers consistently, concurrently with the writer. It returns each peer's address,
+// and its details if the cluster stores them. Peers beyond a limit are only counted.
 
 import { DETAIL_WORDS } from './change.ts'
 import { type Family, sizeOf } from './family.ts'
@@ -7,41 +7,41 @@ import { E_WEB_LEECHERS, T_LEECHERS } from './layout.ts'
 import { SwarmRow } from './row.ts'
 import type { Store } from './store.ts'
 import { firstBytesOf } from './web-peers.ts'
-import { Windows } from './window.ts'
+import { PeerSelector } from './window.ts'
 
-/** Peers of a swarm that are read. */
-const PEERS_MOST = 1000
-/** Half-words of an IPv6 peer: address and port. */
+/** Maximum number of peers read from a swarm. */
+const MAX_PEERS = 1000
+/** Size of an IPv6 address and port, in 16-bit elements. */
 const KEY = 9
 
 export type SwarmPeer = {
   readonly kind: 'v4' | 'v6' | 'web'
-  /** Address (4 bytes or 16), then port, as the network has them; of a browser its peer_id. */
+  /** Address (4 or 16 bytes) and port in network order, or the peer_id of a WebSocket peer. */
   readonly bytes: Uint8Array<ArrayBuffer>
   readonly seeder: boolean
-  /** Twelve words, as change.ts has them from WORD_DETAILS on; null: the cluster keeps none. */
+  /** The twelve detail words of a change record (change.ts). Null if the cluster stores no details. */
   readonly details: Int32Array<ArrayBuffer> | null
 }
 
 export class PeersRow extends SwarmRow {
-  /** Peers beyond those that were read. */
+  /** Number of peers that were left out. */
   more = 0
-  /** So many were read: of IPv4, those and IPv6, with browsers. */
+  /** Cumulative numbers of peers read: IPv4 only, IPv4 and IPv6, and all including WebSocket peers. */
   private count4 = 0
   private count6 = 0
   private count = 0
-  private readonly windows = new Windows(1)
-  private readonly found = new Uint16Array(PEERS_MOST * KEY)
-  private readonly units = new Int32Array(PEERS_MOST)
-  private readonly keys = new Uint16Array(PEERS_MOST * KEY)
-  /** Of browsers: the first two bytes of their IDs, of which the others are the key. */
-  private readonly firsts = new Uint16Array(PEERS_MOST)
-  private readonly seeds = new Uint8Array(PEERS_MOST)
-  private readonly details = new Int32Array(PEERS_MOST * DETAIL_WORDS)
+  private readonly windows = new PeerSelector(1)
+  private readonly found = new Uint16Array(MAX_PEERS * KEY)
+  private readonly units = new Int32Array(MAX_PEERS)
+  private readonly keys = new Uint16Array(MAX_PEERS * KEY)
+  /** The first two bytes of each WebSocket peer's ID. The other 18 are its key. */
+  private readonly firsts = new Uint16Array(MAX_PEERS)
+  private readonly seeds = new Uint8Array(MAX_PEERS)
+  private readonly details = new Int32Array(MAX_PEERS * DETAIL_WORDS)
 
   constructor(store: Store) {
     super(store)
-    // Leechers come first, as for a seeder.
+    // Read as a seeder would, which puts leechers first.
     this.windows.seeder = true
     this.windows.handles = this.units
   }
@@ -63,7 +63,7 @@ export class PeersRow extends SwarmRow {
   private take(family: Family, set: Int32Array, at: number): void {
     const leechers = sizeOf(set[at + 1]!)
     const all = leechers + sizeOf(set[at + 3]!)
-    const want = Math.min(all, PEERS_MOST - this.count)
+    const want = Math.min(all, MAX_PEERS - this.count)
     this.more += all - want
     this.windows.handle = 0
     const { found, units } = this
@@ -81,9 +81,9 @@ export class PeersRow extends SwarmRow {
     }
   }
 
-  /** After `read`. */
+  /** Returns the peers from the last `read`. */
   peers(): SwarmPeer[] {
-    const kept = this.store.buffers.limits.details
+    const hasDetails = this.store.buffers.limits.details
     return Array.from({ length: this.count }, (_, i) => {
       const kind = i < this.count4 ? 'v4' : i < this.count6 ? 'v6' : 'web'
       const key = new Uint8Array(this.keys.buffer.slice(i * KEY * 2, i * KEY * 2 + (kind === 'v4' ? 6 : 18)))
@@ -92,7 +92,7 @@ export class PeersRow extends SwarmRow {
         kind,
         bytes: kind === 'web' ? Uint8Array.of(first, first >>> 8, ...key) : key,
         seeder: this.seeds[i] === 1,
-        details: kept ? this.details.slice(i * DETAIL_WORDS, (i + 1) * DETAIL_WORDS) : null,
+        details: hasDetails ? this.details.slice(i * DETAIL_WORDS, (i + 1) * DETAIL_WORDS) : null,
       }
     })
   }

@@ -1,11 +1,11 @@
-// Publications against a map that says the same, over tables that come and go by snapshot and by file.
+// Tests publications against a simple map, and through snapshots and backups.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { Apply } from './apply.ts'
 import { LEAVE, PUT } from './change.ts'
-import { BatchWriter, batchEntry, birthEntry } from './entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
 import {
   allocate,
   C_PUBLICATION_FREE,
@@ -16,7 +16,7 @@ import {
   RECORD,
 } from './layout.ts'
 import {
-  NAME_MOST_BYTES,
+  MAX_PUBLICATION_NAME_BYTES,
   type Publication,
   publicationRecord,
   publicationWords,
@@ -24,17 +24,17 @@ import {
 } from './publications.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { digest, Restorer, takeSnapshot } from './snapshot.ts'
-import { relaid } from './snapshot-keys.ts'
+import { rehashSnapshot } from './snapshot-keys.ts'
 import { Store } from './store.ts'
 
 const LIMITS = { ...limitsFor(8 << 20, false), publications: 40 }
 
-function born(limits: Limits = LIMITS) {
+function bootstrap(limits: Limits = LIMITS) {
   const store = new Store(allocate(limits, true))
   const apply = new Apply(store, { part: () => {}, batch: () => {} })
   const settings = DEFAULT_SETTINGS
   apply.apply(
-    birthEntry({ clusterId: '1'.repeat(32), hashSeed: 1, idKey: [1, 2], limits, settings, level: 3 }),
+    bootstrapEntry({ clusterId: '1'.repeat(32), hashSeed: 1, idKey: [1, 2], limits, settings, level: 3 }),
   )
   return { store, apply }
 }
@@ -44,13 +44,13 @@ const published = (store: Store, n: number): Publication | null => {
   const k = store.torrent(new Int32Array(hashOf(n).buffer), 0)
   return k < 0 ? null : readPublication(store, k)
 }
-const without = (read: Publication | null) => read && { ...read, publishedSeconds: 0 }
+const withoutTime = (read: Publication | null) => read && { ...read, publishedSeconds: 0 }
 
-type Said = Omit<Publication, 'publishedSeconds'>
-const said: fc.Arbitrary<Said> = fc.record({
+type Metadata = Omit<Publication, 'publishedSeconds'>
+const said: fc.Arbitrary<Metadata> = fc.record({
   name: fc
     .string({ unit: 'grapheme', minLength: 1, maxLength: 80 })
-    .filter((name) => Buffer.byteLength(name) <= NAME_MOST_BYTES && name.isWellFormed()),
+    .filter((name) => Buffer.byteLength(name) <= MAX_PUBLICATION_NAME_BYTES && name.isWellFormed()),
   sizeBytes: fc.bigInt(0n, 2n ** 64n - 1n),
   pieceLengthBytes: fc.integer({ min: 0, max: 2 ** 31 - 1 }),
   filesCount: fc.integer({ min: 0, max: 2 ** 31 - 1 }),
@@ -63,7 +63,7 @@ class World {
   apply: Apply
   batches = 0
   constructor() {
-    ;({ store: this.store, apply: this.apply } = born())
+    ;({ store: this.store, apply: this.apply } = bootstrap())
   }
 
   batch(fill: (writer: BatchWriter) => void): void {
@@ -81,7 +81,7 @@ class World {
     this.batch((writer) => writer.addChanges(0, { words, at: () => 0 }, 1, 1))
   }
 
-  publish(n: number, what: Said): void {
+  publish(n: number, what: Metadata): void {
     this.batch((writer) => writer.addPublications(0, [publicationRecord(hashOf(n), what)], 1))
   }
 }
@@ -94,11 +94,11 @@ const step = fc.oneof(
   },
 )
 
-test('the first writer wins, a token replaces, and a full table keeps what it has', () => {
+test('the first publication wins, a token replaces it, and a full table keeps existing ones', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const world = new World()
-      const model = new Map<number, Said>()
+      const model = new Map<number, Metadata>()
       for (const each of steps) {
         if (each.kind !== 'publish') {
           world.peer(each.kind === 'join' ? PUT : LEAVE, each.n)
@@ -111,7 +111,7 @@ test('the first writer wins, a token replaces, and a full table keeps what it ha
       }
       for (let n = 0; n <= 12; n++)
         assert.deepEqual(
-          without(published(world.store, n)),
+          withoutTime(published(world.store, n)),
           model.has(n) ? { ...model.get(n)!, publishedSeconds: 0 } : null,
         )
       assert.equal(world.store.control[C_PUBLICATIONS], model.size)
@@ -120,7 +120,7 @@ test('the first writer wins, a token replaces, and a full table keeps what it ha
   )
 })
 
-/** Blocks in use and free ones: none is lost, none is in two places. */
+/** Returns the number of used and free blocks, and asserts that none is on two lists. */
 function blocks(store: Store): number {
   const seen = new Set<number>()
   const walk = (first: number): void => {
@@ -137,9 +137,9 @@ function blocks(store: Store): number {
   return seen.size
 }
 
-test('publications come with a snapshot, as they were when it was begun, and with a file', async () => {
+test('snapshots and backups contain the publications as of the start of the snapshot', async () => {
   const world = new World()
-  const [first, second, other] = fc.sample(said, { numRuns: 3, seed: 1 }) as [Said, Said, Said]
+  const [first, second, other] = fc.sample(said, { numRuns: 3, seed: 1 }) as [Metadata, Metadata, Metadata]
   world.publish(1, first)
   world.publish(2, { ...second, name: 'é'.repeat(127) })
   const before = digest(world.store)
@@ -154,22 +154,22 @@ test('publications come with a snapshot, as they were when it was begun, and wit
   for (const chunk of chunks) restorer.add(chunk)
   restorer.finish()
   assert.equal(digest(copy), before)
-  assert.deepEqual(without(published(copy, 1)), { ...first, publishedSeconds: 0 })
+  assert.deepEqual(withoutTime(published(copy, 1)), { ...first, publishedSeconds: 0 })
   async function* all() {
     yield* chunks
   }
-  const laid = new Store(allocate(LIMITS, true))
-  const again = new Restorer(laid)
-  for await (const chunk of relaid(all(), { level: 3, seed: 5, key: [1, 2, 3, 4] })) again.add(chunk)
+  const restored = new Store(allocate(LIMITS, true))
+  const again = new Restorer(restored)
+  for await (const chunk of rehashSnapshot(all(), { level: 3, seed: 5, key: [1, 2, 3, 4] })) again.add(chunk)
   again.finish()
-  assert.deepEqual(published(laid, 2), published(copy, 2))
-  assert.deepEqual(published(laid, 1), published(copy, 1))
+  assert.deepEqual(published(restored, 2), published(copy, 2))
+  assert.deepEqual(published(restored, 1), published(copy, 1))
 })
 
-test('a table of an older cluster has room for them, and takes its snapshots', () => {
+test('a table with the limits of an older cluster has space for publications and restores its snapshots', () => {
   const older = limitsFor(8 << 20, false, false)
   assert.equal(older.publications, undefined)
-  const { store } = born(older)
+  const { store } = bootstrap(older)
   assert.ok(store.publications.length > 0)
   const copy = new Store(allocate(older, true))
   const restorer = new Restorer(copy)
@@ -178,8 +178,8 @@ test('a table of an older cluster has room for them, and takes its snapshots', (
   assert.equal(digest(copy), digest(store))
 })
 
-test('no name, and one of 256 bytes, make no record', () => {
-  const [any] = fc.sample(said, { numRuns: 1, seed: 2 }) as [Said]
+test('rejects an empty name and a name of 256 bytes', () => {
+  const [any] = fc.sample(said, { numRuns: 1, seed: 2 }) as [Metadata]
   for (const name of ['', 'a'.repeat(256), 'é'.repeat(128)])
     assert.throws(() => publicationRecord(hashOf(1), { ...any, name }), RangeError)
   const longest = publicationRecord(hashOf(1), { ...any, name: 'a'.repeat(255) })

@@ -1,15 +1,19 @@
-// What a torrent is, beside who has it: name, size and a few facts more, as whoever published it first said.
-// They lie in chains of 64-byte blocks that begin at the torrent's record, and go with it. Only a token
-// replaces what stands. Refuses: to judge names; that is done before the log (wire's schema).
+// Published torrent metadata: name, size, piece length, file count and private flag. The first publication
+// wins, and only a token holder can replace it. The data is stored in a chain of 64-byte blocks that belongs
+// to the torrent's record and is freed with it. Names are validated by the RPC schema before they reach the
+// log.
 //
-// In the log, and on the way there (words):
-//   0     bytes of the name (bits 0-7), PRIVATE, BY_TOKEN
+// Publication record in the log, in words:
+//   0     name length in bytes (bits 0-7), PRIVATE, BY_TOKEN
 //   1-5   info_hash
-//   6-7   size in bytes: low, high
-//   8     bytes of a piece, 0: not said    9  files, 0: not said
-//   10-   the name in UTF-8, padded with zeros
-// The first block of a chain: 0 next block + 1, 1-4 as words 0 and 6-8 and 5 as 9 of the record, 6 cluster
-// time in seconds, then 36 bytes of the name; the others: 0 next block + 1, then 60 bytes of it.
+//   6-7   size in bytes (low, high)
+//   8     piece length in bytes, 0 if unknown
+//   9     number of files, 0 if unknown
+//   10-   name in UTF-8, zero-padded
+//
+// In every block, word 0 is the next block + 1. In the first block, word 1 is word 0 of the record, words 2-5
+// are its words 6-9, word 6 is the cluster time in seconds, and 36 bytes of the name follow. Each further
+// block holds 60 more bytes of the name.
 
 import {
   C_PUBLICATION_FREE,
@@ -21,10 +25,10 @@ import {
 } from './layout.ts'
 import { bufferNumber, type Store } from './store.ts'
 
-/** From this level on publications are proposed, and applied. */
+/** First cluster version that supports publications. */
 export const PUBLICATIONS_FROM = 3
-/** Longest name, bytes of UTF-8; the shortest has one. */
-export const NAME_MOST_BYTES = 255
+/** Maximum length of a name in UTF-8 bytes. The minimum is 1. */
+export const MAX_PUBLICATION_NAME_BYTES = 255
 
 const NAME_BYTES = 0xff
 const PRIVATE = 0x100
@@ -38,41 +42,44 @@ const P_BUFFER = bufferNumber('publications')
 export type Publication = {
   readonly name: string
   readonly sizeBytes: bigint
-  /** 0: not said. */
+  /** 0 if unknown. */
   readonly pieceLengthBytes: number
   readonly filesCount: number
-  /** BEP 27, as the publisher says. */
+  /** The private flag (BEP 27), as stated by the publisher. */
   readonly private: boolean
-  /** Cluster time, seconds. */
+  /** Time of publication, in seconds of cluster time. */
   readonly publishedSeconds: number
-  /** Said by a holder of a token. */
+  /** True if the publisher presented a write token. */
   readonly byToken: boolean
 }
 
-/** Words of a record in the log, from its first one. */
+/** Returns the size of a log record in words, given its first word. */
 export const publicationWords = (word0: number): number => HEAD_WORDS + (((word0 & NAME_BYTES) + 3) >>> 2)
 
-/** The record that asks for a publication. Throws RangeError: no name, or one that is too long. */
+/** Encodes a publication record for the log. Throws a RangeError if the name is empty or too long. */
 export function publicationRecord(
   infoHash: Uint8Array,
-  said: Omit<Publication, 'publishedSeconds'>,
+  metadata: Omit<Publication, 'publishedSeconds'>,
 ): Int32Array<ArrayBuffer> {
-  const name = new TextEncoder().encode(said.name)
-  if (name.length === 0 || name.length > NAME_MOST_BYTES)
-    throw new RangeError(`a name of ${name.length} bytes instead of 1 to ${NAME_MOST_BYTES}`)
+  const name = new TextEncoder().encode(metadata.name)
+  if (name.length === 0 || name.length > MAX_PUBLICATION_NAME_BYTES)
+    throw new RangeError(`a name of ${name.length} bytes instead of 1 to ${MAX_PUBLICATION_NAME_BYTES}`)
   const words = new Int32Array(publicationWords(name.length))
   const bytes = new Uint8Array(words.buffer)
-  words[0] = name.length | (said.private ? PRIVATE : 0) | (said.byToken ? BY_TOKEN : 0)
+  words[0] = name.length | (metadata.private ? PRIVATE : 0) | (metadata.byToken ? BY_TOKEN : 0)
   bytes.set(infoHash, 4)
-  words[6] = Number(said.sizeBytes & 0xffffffffn)
-  words[7] = Number((said.sizeBytes >> 32n) & 0xffffffffn)
-  words[8] = said.pieceLengthBytes
-  words[9] = said.filesCount
+  words[6] = Number(metadata.sizeBytes & 0xffffffffn)
+  words[7] = Number((metadata.sizeBytes >> 32n) & 0xffffffffn)
+  words[8] = metadata.pieceLengthBytes
+  words[9] = metadata.filesCount
   bytes.set(name, HEAD_WORDS * 4)
   return words
 }
 
-/** May it stand by the cluster's setting? Judged in the log, too: the setting may have changed on the way. */
+/**
+ * True if the `publish` setting allows this publication. The state machine checks it again, because the
+ * setting may have changed since the proposal.
+ */
 export function mayPublish(store: Store, byToken: boolean): boolean {
   const { publish } = store.settings
   return publish === 'anyone' || (publish === 'token' && byToken)
@@ -80,13 +87,13 @@ export function mayPublish(store: Store, byToken: boolean): boolean {
 
 export const isByToken = (words: Int32Array, at: number): boolean => (words[at]! & BY_TOKEN) !== 0
 
-/** Blocks that a name takes with its facts: 36 bytes in the first one, 60 in each further one. */
+/** Returns the number of blocks for a name. The first block holds 36 bytes of it and each further one 60. */
 const blocksOf = (nameBytes: number): number =>
   1 + Math.ceil(Math.max(0, nameBytes - (RECORD - FIRST_NAME) * 4) / ((RECORD - NEXT_NAME) * 4))
 
 /**
- * Writer, inside the torrent's section: the record at words[at..] becomes the publication of torrent `k`, in
- * place of what stood. False: no room; what stood stays.
+ * Stores the record at words[at..] as the publication of torrent `k`, replacing any previous one. Returns
+ * false and keeps the previous one if there is no space. The writer must hold the torrent's seqlock.
  */
 export function writePublication(store: Store, k: number, words: Int32Array, at: number): boolean {
   const nameBytes = words[at]! & NAME_BYTES
@@ -112,19 +119,19 @@ export function writePublication(store: Store, k: number, words: Int32Array, at:
   return true
 }
 
-/** All or none; they are zero. */
+/** Allocates `count` zeroed blocks, or none and returns null. */
 function takeBlocks(store: Store, count: number): number[] | null {
   const c = store.control
   const P = store.publications
   const taken: number[] = []
-  const most = publicationBlocks(store.buffers.limits)
+  const maxBlocks = publicationBlocks(store.buffers.limits)
   const [free, top] = [c[C_PUBLICATION_FREE]!, c[C_PUBLICATION_TOP]!]
   while (taken.length < count) {
     let number = c[C_PUBLICATION_FREE]! - 1
     if (number >= 0) c[C_PUBLICATION_FREE] = P[number * RECORD]!
     else {
       number = c[C_PUBLICATION_TOP]!
-      if (number >= most) {
+      if (number >= maxBlocks) {
         c[C_PUBLICATION_FREE] = free
         c[C_PUBLICATION_TOP] = top
         return null
@@ -134,13 +141,13 @@ function takeBlocks(store: Store, count: number): number[] | null {
     taken.push(number)
   }
   for (const number of taken) {
-    guard(store, number)
+    copyOnWrite(store, number)
     P[number * RECORD] = 0
   }
   return taken
 }
 
-/** Writer, inside the torrent's section: it has no publication any more. */
+/** Removes a torrent's publication. The writer must hold the torrent's seqlock. */
 export function freePublication(store: Store, k: number): void {
   let number = store.torrents[k + T_PUBLICATION]! - 1
   if (number < 0) return
@@ -149,7 +156,7 @@ export function freePublication(store: Store, k: number): void {
   while (number >= 0) {
     const b = number * RECORD
     const next = P[b]! - 1
-    guard(store, number)
+    copyOnWrite(store, number)
     P.fill(0, b, b + RECORD)
     P[b] = c[C_PUBLICATION_FREE]!
     c[C_PUBLICATION_FREE] = number + 1
@@ -159,22 +166,25 @@ export function freePublication(store: Store, k: number): void {
   c[C_PUBLICATIONS]!--
 }
 
-function guard(store: Store, number: number): void {
+function copyOnWrite(store: Store, number: number): void {
   if (store.cow.active) store.cow.before(P_BUFFER, number * RECORD * 4, (number + 1) * RECORD * 4)
 }
 
-/** Kinds of torrents, as their publications say. */
+/** Publication states of a torrent. */
 export const UNPUBLISHED = 0
 export const OPEN = 1
 export const CLOSED = 2
 
-/** OPEN, CLOSED (private, BEP 27) or UNPUBLISHED, with the reservations of `readPublication`. */
+/**
+ * Returns OPEN, CLOSED (private, BEP 27) or UNPUBLISHED. The same consistency rule applies as for
+ * `readPublication`.
+ */
 export function publicationKind(store: Store, k: number): number {
   const word = store.publications[(store.torrents[k + T_PUBLICATION]! - 1) * RECORD + 1]
   return word === undefined ? UNPUBLISHED : (word & PRIVATE) === 0 ? OPEN : CLOSED
 }
 
-/** For a table that nobody reads yet (copy.ts). */
+/** Copies a publication into a table that has no readers yet (copy.ts). */
 export function copyPublication(from: Store, k: number, to: Store, at: number): void {
   const read = readPublication(from, k)
   if (read === null) return
@@ -184,18 +194,20 @@ export function copyPublication(from: Store, k: number, to: Store, at: number): 
 }
 
 /**
- * The publication of torrent `k` as it lies there: bounded, whatever is being written meanwhile, and worth
- * something only if the torrent's sequence stayed the same. Null: none.
+ * Returns the publication of torrent `k`, or null if it has none. It is safe during a concurrent write, but
+ * the result is valid only if the torrent's sequence number did not change.
  */
 export function readPublication(store: Store, k: number): Publication | null {
   const words = new Int32Array(READ_WORDS)
   return readWords(store, k, words) ? publicationOf(words) : null
 }
 
-/** Of what `readWords` writes: a record of the log, but for word 1, when it was published. */
+/** Size of the output of `readWords`: a log record whose word 1 holds the publication time. */
 export const READ_WORDS = HEAD_WORDS + 64
 
-/** The same without allocating anything, into `to`. False: none. */
+/**
+ * Like `readPublication`, but writes to `to` without allocating. Returns false if there is no publication.
+ */
 export function readWords(store: Store, k: number, to: Int32Array): boolean {
   const P = store.publications
   const first = (store.torrents[k + T_PUBLICATION]! - 1) * RECORD
@@ -215,7 +227,7 @@ export function readWords(store: Store, k: number, to: Int32Array): boolean {
   return true
 }
 
-/** Of words as `readWords` wrote them. */
+/** Decodes the output of `readWords`. */
 export const publicationOf = (words: Int32Array<ArrayBuffer>): Publication => ({
   name: nameOf(words),
   sizeBytes: (BigInt(words[7]! >>> 0) << 32n) | BigInt(words[6]! >>> 0),

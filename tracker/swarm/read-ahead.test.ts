@@ -1,14 +1,17 @@
-// Reading ahead and the quick copy of peers may change nothing but time: both are held against the slow way.
+// Prefetching and the bulk copy of peers are pure optimizations. Tests that both give the same results as the
+// slow paths.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Announcer } from './announce.ts'
-import { bornTable } from './born.case.ts'
+import { bootstrappedTable } from './born.case.ts'
 import { compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './change.ts'
 import { C_INDEX_OLD, limitsFor, T_SEEDERS } from './layout.ts'
-import { AHEAD_MOST, ReadAhead } from './read-ahead.ts'
+import { MAX_PREFETCH_BATCH, ReadAhead } from './read-ahead.ts'
 
-/** Peers share addresses, and those of one port differ in their first bytes alone. */
+/**
+ * Builds a record. Peers share addresses, and those with the same port differ only in the first address byte.
+ */
 function record(torrent: number, peer: number): Int32Array {
   const words = new Int32Array(24)
   words[0] = PUT | (peer % 3 === 0 ? 0 : SEEDER) | ((1 + (peer >> 2)) << 16)
@@ -18,64 +21,64 @@ function record(torrent: number, peer: number): Int32Array {
   return words
 }
 
-/** Torrent n has n peers. */
-function tableOf(sizes: readonly number[]): ReturnType<typeof bornTable> {
-  const born = bornTable(limitsFor(16 << 20, false))
+/** Builds a table in which torrent n has n peers. */
+function tableOf(sizes: readonly number[]): ReturnType<typeof bootstrappedTable> {
+  const table = bootstrappedTable(limitsFor(16 << 20, false))
   const logged = new Int32Array(24)
   for (const size of sizes)
     for (let peer = 0; peer < size; peer++) {
       compact(record(size, peer), 0, logged, 0)
-      born.apply.table.put(logged, 0)
+      table.apply.table.put(logged, 0)
     }
-  return born
+  return table
 }
 
-test('a batch finds the records that each of its announces would find', () => {
+test('prefetching finds the same torrent records as individual lookups', () => {
   const { store } = tableOf(Array.from({ length: 100 }, (_, n) => n + 1))
   const ahead = new ReadAhead(store)
-  const asked = Array.from({ length: AHEAD_MOST }, (_, n) => record(n, 0))
-  for (const [place, words] of asked.entries()) ahead.note(place, words, WORD_HASH, 11, words[0]!, 1)
+  const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => record(n, 0))
+  for (const [position, words] of requests.entries()) ahead.note(position, words, WORD_HASH, 11, words[0]!, 1)
   ahead.forChanges()
   assert.deepEqual(
     [...ahead.guesses],
-    asked.map((words) => store.torrent(words, WORD_HASH)),
+    requests.map((words) => store.torrent(words, WORD_HASH)),
   )
 })
 
-test('and those of an index that stands half way to its next level', () => {
+test('prefetching finds torrents while the index is being resized', () => {
   const { store, apply } = tableOf([])
   let count = 0
   while (store.control[C_INDEX_OLD] === 0) apply.table.create(record(++count, 0), WORD_HASH)
   const ahead = new ReadAhead(store)
-  const asked = Array.from({ length: AHEAD_MOST }, (_, n) => record(count + 1 - n, 0))
-  for (const [place, words] of asked.entries()) ahead.note(place, words, WORD_HASH, 11, words[0]!, 1)
+  const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => record(count + 1 - n, 0))
+  for (const [position, words] of requests.entries()) ahead.note(position, words, WORD_HASH, 11, words[0]!, 1)
   ahead.forAnswers()
-  const records = asked.map((words) => store.torrent(words, WORD_HASH))
-  assert.ok(ahead.guesses.every((k, place) => k === -1 || k === records[place]))
-  // The old level is nearly full, so a few lie further than is looked.
-  assert.ok(ahead.guesses.filter((k) => k >= 0).length > AHEAD_MOST * 0.9)
+  const records = requests.map((words) => store.torrent(words, WORD_HASH))
+  assert.ok(ahead.guesses.every((k, position) => k === -1 || k === records[position]))
+  // The old index is nearly full, so a few entries lie beyond the probe limit.
+  assert.ok(ahead.guesses.filter((k) => k >= 0).length > MAX_PREFETCH_BATCH * 0.9)
 })
 
-test('a guess is not believed when its record is another torrent’s, or nobody’s', () => {
+test('ignores a hint that points to another torrent or to a free record', () => {
   const { store, apply } = tableOf([1, 2])
   const [one, two] = [1, 2].map((n) => store.torrent(record(n, 0), WORD_HASH))
   assert.equal(store.torrent(record(2, 0), WORD_HASH, one), two)
   apply.table.drop(one!)
-  // A free record has an info_hash of zeros, and anybody may announce that.
+  // A free record has an all-zero info_hash, which a client could announce.
   for (const n of [0, 1]) assert.equal(store.torrent(record(n, 0), WORD_HASH, one), -1)
 })
 
-test('peers that are copied without a look are those that a look at each would choose', () => {
+test('the bulk copy returns the same peers as the per-peer path', () => {
   const sizes = [1, 2, 3, 7, 31, 96, 97, 150, 600]
   const { store } = tableOf(sizes)
   const [quick, slow] = [new Announcer(store, 5), new Announcer(store, 5)]
-  // The last one is a stranger.
+  // The last client is not in the swarm.
   for (const size of sizes)
     for (const want of [1, 2, 30, 200])
       for (let peer = 0; peer <= size; peer++) {
         const count = Math.min(want, peer < size ? size - 1 : size)
         const peersOf = (announcer: Announcer, handles: Int32Array | null): string[] => {
-          // Not a byte more than the answer takes.
+          // Size the buffer exactly, to catch overruns.
           const out = new Uint16Array(count * 3)
           assert.ok(announcer.answer(record(size, peer), 0, want, 1, out, 0, handles))
           assert.equal(announcer.count4, count)
@@ -87,7 +90,7 @@ test('peers that are copied without a look are those that a look at each would c
       }
 })
 
-test('a set that is seen half written throws nothing', () => {
+test('does not throw when it reads a partly written set', () => {
   const { store } = tableOf([20])
   const words = record(20, 1)
   const at = store.torrent(words, WORD_HASH) + T_SEEDERS

@@ -1,14 +1,15 @@
-// Reads what a batch is about to read, a stage at a time: index, torrent records, directories, pages, peers.
-// One announce waits for each of these in turn; the loads of a stage do not depend on each other, so a batch
-// waits for them together (group prefetching: Chen, Ailamaki, Gibbons and Mowry, ICDE 2004).
-// Refuses: to write, and to be right: the table may change meanwhile, and a wrong guess costs only time.
+// Prefetches the memory that a batch is about to read, one stage at a time: index, torrent records,
+// directories, pages and peers. A single announce waits for each of these cache misses in turn. The loads
+// within a stage are independent, so a batch overlaps them (group prefetching: Chen, Ailamaki, Gibbons and
+// Mowry, ICDE 2004). It never writes to the table. The table may change meanwhile, and a wrong guess costs
+// only time.
 
 import * as change from './change.ts'
 import * as sets from './family.ts'
 import * as layout from './layout.ts'
 import * as pages from './pages.ts'
 import type { Store } from './store.ts'
-import { TOUCH_IPV6, touchedUnit } from './touches.ts'
+import { REFRESH_IPV6, refreshedUnit } from './touches.ts'
 
 const { IPV6, SEEDER } = change
 const { formOf, sizeOf, slotOf } = sets
@@ -16,39 +17,48 @@ const { C_INDEX_LEVEL, C_INDEX_OLD, E_TAGS, PAGE, RECORD, TAGGED } = layout
 const { T_EXTENSION, T_FLAGS, T_LEECHERS, T_SEEDERS } = layout
 const { WHOLE } = pages
 
-/** Announces of one batch, a power of two. What more of them read would not stay in the cache. */
-const MOST = 128
-export const AHEAD_MOST = MOST
-/** Slots of the index that are tried for a torrent. */
+/** Maximum number of announces per batch, a power of two. The data of more would not stay in the cache. */
+const BATCH_SIZE = 128
+export const MAX_PREFETCH_BATCH = BATCH_SIZE
+/** Maximum number of index slots probed per torrent. */
 const PROBES = 8
-/** Leaves of one set that are read, at most. */
-const LEAVES_MOST = 8
+/** Maximum number of leaves prefetched per set. */
+const MAX_LEAVES = 8
 const LINE_WORDS = 16
 
-// Nothing in these outlasts a batch, so a thread needs them once, and V8 compiles their addresses in.
-/** By place in the batch: the info_hash's first word, its hash, and the rest of what `note` was told. */
-const heads = new Int32Array(MOST)
-const hashes = new Int32Array(MOST)
-const addresses = new Int32Array(MOST)
-const kinds = new Int32Array(MOST)
-const marks = new Int32Array(MOST)
-/** Places that were noted; those whose torrent is not found yet, the slot that each tries, what that says. */
-const noted = new Int32Array(MOST)
-const open = new Int32Array(MOST)
-const slots = new Int32Array(MOST)
-const records = new Int32Array(MOST)
-/** Places in directories, then the pages that they name; and how many units those have. */
-const leaves = new Int32Array(MOST * 2 * LEAVES_MOST)
+// These arrays hold state for one batch only. As module constants, they exist once per thread and V8 inlines
+// their addresses.
+/**
+ * Indexed by batch position: the first word of the info_hash, its hash, and the other arguments of `note`.
+ */
+const heads = new Int32Array(BATCH_SIZE)
+const hashes = new Int32Array(BATCH_SIZE)
+const addresses = new Int32Array(BATCH_SIZE)
+const kinds = new Int32Array(BATCH_SIZE)
+const marks = new Int32Array(BATCH_SIZE)
+/**
+ * `noted`: the positions in this batch. `open`: those whose torrent has not been found yet. `slots`: the
+ * index slot that each probes next. `records`: the record that the slot points to.
+ */
+const noted = new Int32Array(BATCH_SIZE)
+const open = new Int32Array(BATCH_SIZE)
+const slots = new Int32Array(BATCH_SIZE)
+const records = new Int32Array(BATCH_SIZE)
+/**
+ * `leaves` holds directory offsets, later replaced by their page numbers. `sizes` holds the unit counts of
+ * those pages.
+ */
+const leaves = new Int32Array(BATCH_SIZE * 2 * MAX_LEAVES)
 const sizes = new Int32Array(leaves.length)
-/** A word of each cache line that is to be read. A page has 12 lines; `listRun` writes a few more. */
+/** One word offset per cache line to load. A page has 12 lines, and `listRun` writes a few extra entries. */
 const lines = new Int32Array(leaves.length * 13 + 4)
 
 export class ReadAhead {
   declare private readonly store: Store
-  /** By place in the batch: the record that its torrent seems to have; -1: none was found. */
-  readonly guesses = new Int32Array(MOST).fill(-1)
+  /** For each batch position, the likely record offset of its torrent, or -1 if none was found. */
+  readonly guesses = new Int32Array(BATCH_SIZE).fill(-1)
   private count = 0
-  /** Keeps the reads from being optimised away. */
+  /** Keeps the compiler from eliminating the loads. */
   sum = 0
 
   constructor(store: Store) {
@@ -56,47 +66,50 @@ export class ReadAhead {
   }
 
   /**
-   * A peer will be looked for in the swarm of the info_hash at words[at]; of IPv6 only the torrent is read.
-   * `place`: below AHEAD_MOST. `word0`: as in change.ts.
-   * One of the two calls below follows before anybody else notes anything.
+   * Registers a lookup of a peer in the swarm of the info_hash at words[at]. For IPv6, only the torrent
+   * record is prefetched. `position` must be below MAX_PREFETCH_BATCH, and `word0` is as in change.ts. Finish
+   * the batch with `forAnswers` or `forChanges` before another instance on this thread registers anything.
    */
-  note(place: number, words: Int32Array, at: number, address: number, word0: number, mark: number): void {
+  note(position: number, words: Int32Array, at: number, address: number, word0: number, mark: number): void {
     const n = this.count++
-    noted[n] = open[n] = place
-    heads[place] = words[at]!
-    addresses[place] = address | 0
-    kinds[place] = word0 | 0
-    marks[place] = mark | 0
-    slots[n] = hashes[place] = this.store.hashOf(words, at)
+    noted[n] = open[n] = position
+    heads[position] = words[at]!
+    addresses[position] = address | 0
+    kinds[position] = word0 | 0
+    marks[position] = mark | 0
+    slots[n] = hashes[position] = this.store.hashOf(words, at)
   }
 
-  /** Those that were noted will be answered; their marks are their lots (`Windows.lot`). */
+  /**
+   * Prefetches for building responses. Each `mark` is the random number that selects the peers
+   * (`Windows.lot`).
+   */
   forAnswers(): void {
     this.peers(this.torrents(), false)
   }
 
-  /** Those that were noted will be stored; their marks are their tags. */
+  /** Prefetches for applying changes. Each `mark` is the peer's tag. */
   forChanges(): void {
     const n = this.torrents()
     this.peers(n, true)
     this.tags(n)
   }
 
-  /** Fills `guesses` in, and returns how many were noted. */
+  /** Fills in `guesses` and returns the number of registered lookups. */
   private torrents(): number {
     const { count } = this
     this.count = 0
     const { control } = this.store
     this.search(count, control[C_INDEX_LEVEL]!)
-    // An index moves to its next level only while torrents come: it may stay half way for good.
+    // The index migrates only as torrents are added, so it may stay half migrated indefinitely.
     const old = control[C_INDEX_OLD]!
     if (old === 0) return count
     let missed = 0
     for (let j = 0; j < count; j++) {
-      const place = noted[j]!
-      open[missed] = place
-      slots[missed] = hashes[place]!
-      missed += this.guesses[place]! >>> 31
+      const position = noted[j]!
+      open[missed] = position
+      slots[missed] = hashes[position]!
+      missed += this.guesses[position]! >>> 31
     }
     this.search(missed, old)
     return count
@@ -106,39 +119,42 @@ export class ReadAhead {
     for (let probe = 0, n = count; probe < PROBES && n > 0; probe++) n = this.probe(n, 1 << level)
   }
 
-  /** One slot for each of n open places; returns how many stay open. No branch waits for a load. */
+  /**
+   * Probes one slot for each of `n` unresolved lookups and returns how many remain. It is branchless, so that
+   * no branch waits for a load.
+   */
   private probe(n: number, base: number): number {
     const { guesses } = this
     const { index, torrents: T } = this.store
     for (let j = 0; j < n; j++) records[j] = (index[base | (slots[j]! & (base - 1))]! - 1) * RECORD
     let sum = 0
     for (let j = 0; j < n; j++) {
-      // The C library begins a large buffer 16 bytes into a cache line, so a record lies in two.
+      // malloc starts a large buffer 16 bytes into a cache line, so each record spans two lines.
       const k = Math.max(records[j]!, 0)
       sum ^= T[k]! ^ T[k | T_EXTENSION]!
     }
     this.sum = sum
     let left = 0
     for (let j = 0; j < n; j++) {
-      const place = open[j]!
+      const position = open[j]!
       const k = records[j]!
       const empty = k >> 31
-      const differs = T[k & ~empty]! ^ heads[place]!
+      const differs = T[k & ~empty]! ^ heads[position]!
       const other = (differs | (0 - differs)) >> 31
-      guesses[place] = k | other | empty
-      open[left] = place
+      guesses[position] = k | other | empty
+      open[left] = position
       slots[left] = slots[j]! + 1
       left += other & ~empty & 1
     }
     return left
   }
 
-  /** `count` words of `touchOf` will be applied; those of IPv6 are not read. */
+  /** Prefetches the peers of `count` refresh words. IPv6 peers are skipped. */
   forTouches(words: Int32Array, count: number): void {
     const { peers4 } = this.store
     for (let i = 0; i < count; i++) {
       const word = words[i]!
-      lines[i] = (word & TOUCH_IPV6) === 0 ? touchedUnit(peers4, word) * 3 + 1 : 0
+      lines[i] = (word & REFRESH_IPV6) === 0 ? refreshedUnit(peers4, word) * 3 + 1 : 0
     }
     this.sum = readLines(peers4.words, count)
   }
@@ -148,9 +164,9 @@ export class ReadAhead {
     let count = 0
     let listed = 0
     for (let j = 0; j < n; j++) {
-      const place = noted[j]!
-      const k = this.guesses[place]!
-      const word0 = kinds[place]!
+      const position = noted[j]!
+      const k = this.guesses[position]!
+      const word0 = kinds[position]!
       if (k < 0 || (word0 & IPV6) !== 0) continue
       const seeder = (word0 & SEEDER) !== 0
       const own = k + (seeder ? T_SEEDERS : T_LEECHERS)
@@ -161,14 +177,14 @@ export class ReadAhead {
         const depth = formOf(word) - 32
         if (formOf(word) <= WHOLE) listed = listRun(listed, root * 3, sizeOf(word), 3)
         else if (changes && (T[k + T_FLAGS]! & TAGGED) === 0)
-          // Without an index a tag is looked for in all of them.
-          for (let slot = Math.min(1 << depth, LEAVES_MOST) - 1; slot >= 0; slot--)
+          // Without a tag index, a tag search scans all leaves.
+          for (let slot = Math.min(1 << depth, MAX_LEAVES) - 1; slot >= 0; slot--)
             leaves[count++] = root + slot
         else {
           if (changes || at === own)
-            leaves[count++] = root + slotOf(hashing.peer4(addresses[place]!, word0 >>> 16), depth)
+            leaves[count++] = root + slotOf(hashing.peer4(addresses[position]!, word0 >>> 16), depth)
           if (!changes && !(at === own && leechersSuffice))
-            leaves[count++] = root + slotOf(marks[place]!, depth)
+            leaves[count++] = root + slotOf(marks[position]!, depth)
         }
       }
     }
@@ -190,7 +206,7 @@ export class ReadAhead {
   }
 }
 
-/** These take how many `lines` there are, and return how many there are then. */
+/** This function and `listRun` append to `lines`. They take its current length and return the new one. */
 function listLeaves(listed: number, { directory, pages, stride }: sets.Family, count: number): number {
   const unitWords = stride >> 1
   for (let i = 0; i < count; i++) leaves[i] = directory.words[leaves[i]!]!
@@ -201,7 +217,10 @@ function listLeaves(listed: number, { directory, pages, stride }: sets.Family, c
   return n
 }
 
-/** Four at a time, so that most runs take one turn; and the word behind them: the next peer goes there. */
+/**
+ * Lists the cache lines of a run of units, four at a time so that most runs need one iteration. It adds the
+ * word after the run, where the next peer would be inserted.
+ */
 function listRun(listed: number, from: number, units: number, unitWords: number): number {
   const length = Math.min(units, PAGE) * unitWords
   const end = listed + ((length + LINE_WORDS - 1) >> 4)
@@ -219,7 +238,10 @@ function listRun(listed: number, from: number, units: number, unitWords: number)
   return end + 1
 }
 
-/** Nothing but loads: a processor looks only some hundred instructions past the first one that waits. */
+/**
+ * Loads the listed lines. The loop does nothing else, because a CPU executes only a few hundred instructions
+ * past a stalled load.
+ */
 function readLines(words: Int32Array, listed: number): number {
   const last = (words.length - 1) | 0
   let sum = 0

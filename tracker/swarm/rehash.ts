@@ -1,15 +1,14 @@
-// Lays everything anew that strangers' bytes select, when a cluster's tables get their secret (hashing.ts).
-// One entry does it, on every member from the same bytes to the same bytes. Readers go on: a swarm is laid
-// between two steps of its sequence number, the index and the access lists in one go, together with the word
-// that says which hash counts. Refuses: to be done in parts. A million peers take about half a second
-// (docs/decisions/0010-keyed-tables.md).
+// Rebuilds every hash structure when a cluster switches to the keyed hash (hashing.ts). One log entry does
+// all of it, deterministically on every member. Readers keep running: each swarm is rebuilt under its
+// seqlock, and the index, the access lists and the cluster version switch together. A million peers take
+// about half a second (docs/decisions/0010-keyed-tables.md).
 
-import { relayAccess } from './access.ts'
+import { rehashAccessTable } from './access.ts'
 import type { HashKey } from './entry.ts'
 import { formOf } from './family.ts'
 import {
+  C_CLUSTER_VERSION,
   C_HASH_KEY,
-  C_LEVEL,
   C_TORRENT_TOP,
   E_LEECHERS,
   E_SEEDERS,
@@ -22,7 +21,7 @@ import {
 } from './layout.ts'
 import { WHOLE } from './pages.ts'
 import type { Table } from './table.ts'
-import { relayIndex } from './torrent-index.ts'
+import { rehashIndex } from './torrent-index.ts'
 import { countPairs, indexTags } from './twins.ts'
 
 export function rehash(table: Table, level: number, key: HashKey): void {
@@ -31,13 +30,13 @@ export function rehash(table: Table, level: number, key: HashKey): void {
   c.set(key, C_HASH_KEY)
   store.hashing.begin()
   for (let number = 0; number < c[C_TORRENT_TOP]!; number++)
-    if (store.torrents[number * RECORD + T_STATE] === 1) relaySwarm(table, number * RECORD)
-  const putInForce = relayIndex(store)
-  relayAccess(store, () => putInForce(() => Atomics.store(c, C_LEVEL, level)))
+    if (store.torrents[number * RECORD + T_STATE] === 1) rehashSwarm(table, number * RECORD)
+  const activateIndex = rehashIndex(store)
+  rehashAccessTable(store, () => activateIndex(() => Atomics.store(c, C_CLUSTER_VERSION, level)))
   store.hashing.refresh()
 }
 
-function relaySwarm(table: Table, k: number): void {
+function rehashSwarm(table: Table, k: number): void {
   const { store } = table
   const { torrents, extensions, peers4, peers6 } = store
   const e = store.extension(k)
@@ -50,7 +49,7 @@ function relaySwarm(table: Table, k: number): void {
   let lost = peers4.relay(torrents, k + T_LEECHERS) + peers4.relay(torrents, k + T_SEEDERS)
   if (e >= 0) lost += peers6.relay(extensions, e + E_LEECHERS) + peers6.relay(extensions, e + E_SEEDERS)
   if (tagged) indexTags(store, k)
-  // No room for it under another hash: only where the table is full to the last page.
+  // Peers can be lost under the new hash only if the table has no free page.
   if (lost > 0) {
     store.count('expired', lost)
     countPairs(store, k)

@@ -1,6 +1,6 @@
-// A restore into a running cluster, as the log tells it: whatever two tables hold, afterwards one has the
-// other's swarms and nothing else of it, on every member to the byte, also where a member begins with a
-// snapshot from the middle of it, and where somebody goes away in the middle nothing has happened.
+// Tests restoring into a running cluster through the log. Afterwards the target has exactly the source's
+// swarms and keeps all its other state. Members stay byte-identical, even one that starts from a snapshot
+// taken during the restore. An abandoned restore changes nothing.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -12,16 +12,16 @@ import {
   accessEntry,
   BatchWriter,
   batchEntry,
-  birthEntry,
+  bootstrapEntry,
   replaceEntry,
+  restoreChunkEntry,
   settingsEntry,
-  sheetEntry,
 } from './entry.ts'
 import { allocate, BUCKET_MS, type Limits, limitsFor } from './layout.ts'
 import { SwarmMachine } from './machine.ts'
 import { publicationRecord } from './publications.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
-import { SheetReader, sheetsOf, torrentsOf } from './sheets.ts'
+import { RestoreChunkValidator, restoreChunksOf, torrentsOf } from './sheets.ts'
 import { digest } from './snapshot.ts'
 import { Store } from './store.ts'
 
@@ -30,7 +30,7 @@ const DETAILED = limitsFor(24 << 20, true)
 const WORDS = 24
 const RESTORE = [7, 8] as const
 
-/** A member whose log is a list. */
+/** A member with an in-memory log. */
 class Member {
   readonly store: Store
   readonly machine: SwarmMachine
@@ -50,7 +50,7 @@ class Member {
   take(index: number, entry: Uint8Array): void {
     this.machine.apply(index, 1, entry)
     this.machine.applied(index)
-    // On disk only now: what is applied may not be there yet.
+    // Store the entry only after applying it, because an applied entry may not be on disk yet.
     this.log.set(index, entry)
   }
 }
@@ -67,8 +67,10 @@ class World {
     this.members = Array.from({ length: members }, () => new Member(limits))
     this.timeMs = 0
     const hashKey = [seed, 2, 3, 4] as const
-    const birth = { clusterId: 'a'.repeat(32), hashSeed: seed, hashKey, idKey: [1, 2] as const, level: 3 }
-    this.take(birthEntry({ ...birth, limits, settings: { ...DEFAULT_SETTINGS, intervalMaxSeconds: 3600 } }))
+    const bootstrap = { clusterId: 'a'.repeat(32), hashSeed: seed, hashKey, idKey: [1, 2] as const, level: 3 }
+    this.take(
+      bootstrapEntry({ ...bootstrap, limits, settings: { ...DEFAULT_SETTINGS, intervalMaxSeconds: 3600 } }),
+    )
   }
 
   get store(): Store {
@@ -92,7 +94,9 @@ class World {
     for (const end = this.timeMs + buckets * BUCKET_MS; this.timeMs < end; ) this.write(() => {})
   }
 
-  /** Peers of some swarms, in both families, with tags that meet, moves, downloads and goodbyes. */
+  /**
+   * Applies random changes: joins in both address families, colliding tags, moves, completions and leaves.
+   */
   live(changes: number, swarms: number, detailed = false): void {
     const { random } = this
     for (let done = 0; done < changes; done += 500) {
@@ -104,7 +108,7 @@ class World {
         words[at]! |=
           (random.chance(0.3) ? SEEDER | (random.chance(0.3) ? COMPLETED : 0) : 0) | (v6 ? IPV6 : 0)
         words[at + 1] = 0x01010101 + random.below(3000)
-        // Most go to one swarm, so that it is big.
+        // Most changes go to one swarm, to make it large.
         words.fill(random.chance(0.6) ? 0 : random.below(swarms), at + 5, at + 10)
         words[at + 10] = random.chance(0.5) ? 0 : 1 + random.below(2000)
         if (!detailed) continue
@@ -117,33 +121,42 @@ class World {
 
   publish(n: number, name: string): void {
     const hash = new Uint8Array(new Int32Array(5).fill(n).buffer)
-    const said = { name, sizeBytes: 5n, pieceLengthBytes: 0, filesCount: 1, private: false, byToken: true }
-    this.write((writer) => writer.addPublications(0, [publicationRecord(hash, said)], 0))
+    const metadata = {
+      name,
+      sizeBytes: 5n,
+      pieceLengthBytes: 0,
+      filesCount: 1,
+      private: false,
+      byToken: true,
+    }
+    this.write((writer) => writer.addPublications(0, [publicationRecord(hash, metadata)], 0))
   }
 
-  restore(sheets: readonly Int32Array[], onlyEmpty = false): void {
-    this.stage(sheets)
-    this.take(replaceEntry(RESTORE, sheets.length, onlyEmpty))
+  restore(restoreChunks: readonly Int32Array[], onlyEmpty = false): void {
+    this.stage(restoreChunks)
+    this.take(replaceEntry(RESTORE, restoreChunks.length, onlyEmpty))
   }
 
-  /** Sheets from number `first` on. */
-  stage(sheets: readonly Int32Array[], first = 0): void {
-    for (const [i, sheet] of sheets.entries()) this.take(sheetEntry(RESTORE, first + i, sheet))
+  /** Stages restore chunks, numbered from `first`. */
+  stage(restoreChunks: readonly Int32Array[], first = 0): void {
+    for (const [i, restoreChunk] of restoreChunks.entries())
+      this.take(restoreChunkEntry(RESTORE, first + i, restoreChunk))
   }
 
-  /** All members have the same bytes. */
+  /** Asserts that all members have identical tables. */
   agree(): void {
     const [first, ...others] = this.members.map(({ store }) => digest(store))
     for (const other of others) assert.equal(other, first)
   }
 }
 
-const wordsOf = (sheets: Iterable<Int32Array>): number[][] => [...sheets].map((sheet) => [...sheet])
+const wordsOf = (restoreChunks: Iterable<Int32Array>): number[][] =>
+  [...restoreChunks].map((restoreChunk) => [...restoreChunk])
 const countsOf = (store: Store): number[][] =>
   torrentsOf(store).map((k) => [store.seeders(k), store.leechers(k), store.completed(k)])
 
 for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: DETAILED }))
-  test(`${name}: the swarms are those of the other table, on every member; all else stays`, () => {
+  test(`${name}: replaces the swarms on every member and keeps all other state`, () => {
     for (let seed = 1; seed <= 2; seed++) {
       const from = new World(seed, limits, 1)
       const to = new World(seed + 100, limits)
@@ -153,18 +166,18 @@ for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: DETAILED 
       to.publish(3, 'other')
       to.live(seed * 1000, 60, limits.details)
       to.pass(20)
-      const wanted = [...sheetsOf(from.store)]
-      const reader = new SheetReader()
-      for (const sheet of wanted) assert.equal(reader.fault(sheet), null)
+      const wanted = [...restoreChunksOf(from.store)]
+      const reader = new RestoreChunkValidator()
+      for (const restoreChunk of wanted) assert.equal(reader.fault(restoreChunk), null)
       assert.equal(reader.peers, from.store.peerCount)
       const before = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.level }
       to.restore(wanted)
       to.agree()
-      assert.deepEqual(wordsOf(sheetsOf(to.store)), wordsOf(wanted))
+      assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(wanted))
       assert.deepEqual(countsOf(to.store), countsOf(from.store))
       const after = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.level }
       assert.deepEqual(after, before)
-      // And it is a table like any other: it lives on as its source does, and can be emptied.
+      // The restored table accepts further changes and can be emptied.
       to.live(2000, 50, limits.details)
       to.agree()
       to.restore([])
@@ -172,63 +185,63 @@ for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: DETAILED 
     }
   })
 
-test('a member that begins with a snapshot from the middle has the same bytes, and can be begun from again', async () => {
+test('a member started from a snapshot taken during a restore converges and can pass the snapshot on', async () => {
   const from = new World(3, LIMITS, 1)
   from.live(30_000, 300)
-  const sheets = [...sheetsOf(from.store)]
-  assert.ok(sheets.length > 2)
+  const restoreChunks = [...restoreChunksOf(from.store)]
+  assert.ok(restoreChunks.length > 2)
   const to = new World(4, LIMITS, 1)
   to.live(1000, 10)
-  to.stage(sheets.slice(0, 2))
+  to.stage(restoreChunks.slice(0, 2))
   let last = to.members[0]!
   for (let generation = 0; generation < 2; generation++) {
-    const late = new Member(LIMITS)
+    const joiner = new Member(LIMITS)
     const chunks = last.machine.snapshot().chunks()
-    // What others write meanwhile is not in it.
+    // Later writes must not appear in the snapshot.
     if (generation === 0) to.live(500, 10)
-    await late.machine.restore(chunks)
+    await joiner.machine.restore(chunks)
     if (generation === 1) {
-      to.members.push(late)
-      assert.equal(late.machine.keeps, Number.POSITIVE_INFINITY)
+      to.members.push(joiner)
+      assert.equal(joiner.machine.keeps, Number.POSITIVE_INFINITY)
     }
-    last = generation === 0 ? to.members[0]! : late
+    last = generation === 0 ? to.members[0]! : joiner
   }
-  to.stage(sheets.slice(2), 2)
+  to.stage(restoreChunks.slice(2), 2)
   assert.ok(to.members[0]!.machine.keeps < 10)
-  to.take(replaceEntry(RESTORE, sheets.length, false))
+  to.take(replaceEntry(RESTORE, restoreChunks.length, false))
   to.agree()
-  assert.deepEqual(wordsOf(sheetsOf(to.store)), wordsOf(sheets))
+  assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(restoreChunks))
   assert.equal(to.members[0]!.machine.keeps, Number.POSITIVE_INFINITY)
 })
 
-test('what is not whole, not meant, late, or refused by an empty table changes nothing', () => {
+test('ignores a restore that is incomplete, has another ID, has expired or requires an empty table', () => {
   const from = new World(5, LIMITS, 1)
   from.live(30_000, 300)
-  const sheets = [...sheetsOf(from.store)]
+  const restoreChunks = [...restoreChunksOf(from.store)]
   const to = new World(6)
   to.live(1000, 10)
-  const before = wordsOf(sheetsOf(to.store))
-  const same = (): void => assert.deepEqual(wordsOf(sheetsOf(to.store)), before)
-  to.take(sheetEntry(RESTORE, 0, sheets[0]!))
-  to.take(sheetEntry(RESTORE, 2, sheets[2]!))
+  const before = wordsOf(restoreChunksOf(to.store))
+  const same = (): void => assert.deepEqual(wordsOf(restoreChunksOf(to.store)), before)
+  to.take(restoreChunkEntry(RESTORE, 0, restoreChunks[0]!))
+  to.take(restoreChunkEntry(RESTORE, 2, restoreChunks[2]!))
   to.take(replaceEntry(RESTORE, 2, false))
   same()
-  to.take(sheetEntry(RESTORE, 1, sheets[1]!))
+  to.take(restoreChunkEntry(RESTORE, 1, restoreChunks[1]!))
   to.take(replaceEntry([7, 9], 2, false))
   same()
-  to.restore(sheets, true)
+  to.restore(restoreChunks, true)
   same()
-  to.stage(sheets)
+  to.stage(restoreChunks)
   assert.ok(to.members[0]!.machine.keeps < Number.POSITIVE_INFINITY)
   to.pass(5)
   assert.equal(to.members[0]!.machine.keeps, Number.POSITIVE_INFINITY)
-  to.take(replaceEntry(RESTORE, sheets.length, false))
+  to.take(replaceEntry(RESTORE, restoreChunks.length, false))
   assert.equal(to.store.torrentCount, before.length === 0 ? 0 : torrentsOf(to.store).length)
   assert.equal(to.store.counter('restores'), 0)
   to.agree()
 })
 
-test('who has expired by the settings here stays away, and so does what the lists refuse', () => {
+test('skips peers that have expired under the local settings and torrents that the access lists deny', () => {
   const from = new World(8, LIMITS, 1)
   from.live(1000, 5)
   from.pass(90)
@@ -237,49 +250,52 @@ test('who has expired by the settings here stays away, and so does what the list
   const denied = new Uint8Array(new Int32Array(5).fill(2).buffer)
   to.take(accessEntry(DENY, 'replace', 1, denied))
   to.take(settingsEntry({ intervalSeconds: 300, intervalMaxSeconds: 600 }))
-  to.restore([...sheetsOf(from.store)])
+  to.restore([...restoreChunksOf(from.store)])
   to.agree()
   assert.ok(to.store.peerCount > 0 && to.store.peerCount < from.store.peerCount)
   assert.equal(to.store.torrent(new Int32Array(5).fill(2), 0), -1)
   assert.equal(accessEntries(to.store, DENY).length, 1)
-  // Nobody is left for the sweep to take.
+  // No expired peers were restored, so the sweep removes nothing.
   const { peerCount } = to.store
   to.pass(3)
   assert.equal(to.store.peerCount, peerCount)
 })
 
-test('a table that is nearly full takes another one that is', () => {
+test('restores a nearly full table into a nearly full table', () => {
   const tight = { ...LIMITS, pages4: 200 }
   const from = new World(10, tight, 1)
   const to = new World(11, tight)
   from.live(12_000, 2)
   to.live(12_000, 900)
-  const sheets = [...sheetsOf(from.store)]
-  to.restore(sheets)
+  const restoreChunks = [...restoreChunksOf(from.store)]
+  to.restore(restoreChunks)
   to.agree()
-  assert.deepEqual(wordsOf(sheetsOf(to.store)), wordsOf(sheets))
+  assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(restoreChunks))
 })
 
-test('readers of altered sheets say what is wrong, or find them sound; never anything else', () => {
+test('the validator never throws on corrupted chunks, and the chunks that it accepts can be applied', () => {
   const from = new World(12, LIMITS, 1)
   from.live(2000, 30)
   from.publish(3, 'three')
-  const [sheet] = [...sheetsOf(from.store)]
+  const [restoreChunk] = [...restoreChunksOf(from.store)]
   const { random } = from
-  let faults = 0
+  let errors = 0
   for (let i = 0; i < 3000; i++) {
-    const altered = sheet!.slice(0, random.chance(0.2) ? random.below(sheet!.length) : sheet!.length)
+    const altered = restoreChunk!.slice(
+      0,
+      random.chance(0.2) ? random.below(restoreChunk!.length) : restoreChunk!.length,
+    )
     for (let n = random.below(4); n > 0 && altered.length > 0; n--)
       altered[random.below(random.chance(0.5) ? 40 : altered.length) % altered.length] = random.pick([
         ...[0, 1, -1, 2 ** 31 - 1, random.word()],
       ])
-    const fault = new SheetReader().fault(altered)
-    if (fault !== null) faults++
-    // What passes can be applied.
+    const fault = new RestoreChunkValidator().fault(altered)
+    if (fault !== null) errors++
+    // Apply a sample of the accepted chunks.
     if (fault !== null || i % 50 !== 0) continue
     const to = new Apply(new Store(allocate(LIMITS, true)), { part: () => {}, batch: () => {} })
-    to.apply(sheetEntry(RESTORE, 0, altered), 1)
+    to.apply(restoreChunkEntry(RESTORE, 0, altered), 1)
     to.apply(replaceEntry(RESTORE, 1, false), 2)
   }
-  assert.ok(faults > 1000)
+  assert.ok(errors > 1000)
 })

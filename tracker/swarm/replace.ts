@@ -1,7 +1,7 @@
-// The swarms of a table give way to those of sheets (sheets.ts), in one entry, on every member alike. Readers
-// go on: a swarm is laid beside the old one and takes its place between two steps of its sequence number, so
-// that nobody ever sees half of one. Ages are counted from the cluster's own clock; who has expired by its
-// settings stays away, and so does what its lists refuse. Refuses: to touch anything but swarms.
+// Replaces a table's swarms with those in restore chunks (sheets.ts), in one log entry and identically on
+// every member. Readers keep running: each swarm is built beside the old one and swapped in under its
+// seqlock, so none is ever seen half built. Peer ages are relative to this cluster's clock. Peers that have
+// expired under its settings and torrents that its access lists deny are skipped. No other state is changed.
 
 import { allowed } from './access.ts'
 import { addressClass4, addressClass6, PUBLIC } from './address.ts'
@@ -11,9 +11,9 @@ import type { Family } from './family.ts'
 import {
   C_BUCKET,
   C_TORRENT_TOP,
+  E_DUAL_STACK_LEECHERS,
+  E_DUAL_STACK_SEEDERS,
   E_TAGS,
-  E_TWIN_LEECHERS,
-  E_TWIN_SEEDERS,
   HAS_PRIVATE,
   PAGE,
   RECORD,
@@ -27,51 +27,60 @@ import {
 import { freePublication, writePublication } from './publications.ts'
 import { AGE, DETAILED, HEAD, MORE, peerWords, recordWords, SEEDS } from './sheets.ts'
 import type { Table } from './table.ts'
-import { tagAnew } from './twins.ts'
+import { rebuildTagState } from './twins.ts'
 import { hasWeb } from './web-peers.ts'
 
-/** From this level on its entries are proposed, and applied. */
+/** First cluster version that supports restoring into a running cluster. */
 export const REPLACED_FROM = 3
 /**
- * Old and new peers lie side by side for a while where they fill less than this share of the room together.
+ * A restore runs in a single pass if old and new peers together fill at most this fraction of the capacity.
  */
-const SIDE_BY_SIDE = 0.7
-/** Sets of a swarm that is being laid: leechers and seeders of IPv4, then of IPv6, two words each. */
+const SINGLE_PASS_FILL = 0.7
+/**
+ * Words for the sets of a swarm under construction: IPv4 leechers and seeders, then IPv6, with two words
+ * each.
+ */
 const SETS = 8
 const IPV6_SETS = 4
 
-/** `sheets`: from the first one on, each time. They were looked at before the log (`SheetReader`). */
-export function replaceSwarms(table: Table, sheets: () => Iterable<Int32Array>): void {
-  const wanted = new Wanted(table)
-  for (const sheet of sheets()) eachRecord(sheet, (at) => wanted.add(sheet, at))
-  wanted.dropOthers()
-  // Where room is short, swarms that shrink make room for those that grow.
-  for (const growing of wanted.fits ? [null] : [false, true]) {
-    const laying = new Laying(table)
+/**
+ * Replaces all swarms. Each call of `chunks` must iterate from the first chunk. The chunks were validated
+ * before they were proposed (sheets.ts).
+ */
+export function replaceSwarms(table: Table, chunks: () => Iterable<Int32Array>): void {
+  const plan = new RestorePlan(table)
+  for (const chunk of chunks()) eachRecord(chunk, (at) => plan.add(chunk, at))
+  plan.dropOthers()
+  // If space is short, restore the swarms that shrink first, to make room for those that grow.
+  for (const growing of plan.fits ? [null] : [false, true]) {
+    const builder = new SwarmBuilder(table)
     let due = false
-    for (const sheet of sheets())
-      eachRecord(sheet, (at) => {
-        const more = (sheet[at]! & MORE) !== 0
+    for (const chunk of chunks())
+      eachRecord(chunk, (at) => {
+        const more = (chunk[at]! & MORE) !== 0
         if (!more) {
-          laying.finish()
-          due = wanted.take(sheet, at, growing)
-          if (due) due = laying.begin(sheet, at)
+          builder.finish()
+          due = plan.take(chunk, at, growing)
+          if (due) due = builder.begin(chunk, at)
         }
-        if (due) laying.peers(sheet, at)
+        if (due) builder.peers(chunk, at)
       })
-    laying.finish()
+    builder.finish()
   }
   table.store.count('restores')
 }
 
-function eachRecord(sheet: Int32Array, visit: (at: number) => void): void {
-  for (let at = 0; at < sheet.length; at += recordWords(sheet, at)) visit(at)
+function eachRecord(chunk: Int32Array, visit: (at: number) => void): void {
+  for (let at = 0; at < chunk.length; at += recordWords(chunk, at)) visit(at)
 }
 
-/** Which torrents stay or come, and how many peers each is to have. */
-class Wanted {
+/** The plan of a restore: which torrents it contains, and how many peers each will have. */
+class RestorePlan {
   private readonly table: Table
-  /** Peers + 1, by the number of a torrent that was there before; 0: it goes, or is done. */
+  /**
+   * For each existing torrent record, its number of restored peers + 1. 0 if it will be dropped or is already
+   * done.
+   */
   private readonly known: Uint32Array
   private readonly added = [0, 0]
   private last = -1
@@ -81,17 +90,17 @@ class Wanted {
     this.known = new Uint32Array(table.store.control[C_TORRENT_TOP]!)
   }
 
-  add(sheet: Int32Array, at: number): void {
+  add(chunk: Int32Array, at: number): void {
     const { store } = this.table
-    if (store.accessActive && !allowed(store, sheet, at + 1)) return
-    this.added[0]! += sheet[at + 8]!
-    this.added[1]! += sheet[at + 9]!
-    if ((sheet[at]! & MORE) === 0) {
-      const k = store.torrent(sheet, at + 1)
+    if (store.accessActive && !allowed(store, chunk, at + 1)) return
+    this.added[0]! += chunk[at + 8]!
+    this.added[1]! += chunk[at + 9]!
+    if ((chunk[at]! & MORE) === 0) {
+      const k = store.torrent(chunk, at + 1)
       this.last = k < 0 ? -1 : k / RECORD
       if (k >= 0) this.known[this.last] = 1
     }
-    if (this.last >= 0) this.known[this.last]! += sheet[at + 8]! + sheet[at + 9]!
+    if (this.last >= 0) this.known[this.last]! += chunk[at + 8]! + chunk[at + 9]!
   }
 
   dropOthers(): void {
@@ -105,15 +114,18 @@ class Wanted {
     const { peers4, peers6, buffers } = this.table.store
     const { pages4, pages6 } = buffers.limits
     const room = (family: Family, added: number, pages: number): boolean =>
-      family.inUse + added <= pages * PAGE * SIDE_BY_SIDE
+      family.inUse + added <= pages * PAGE * SINGLE_PASS_FILL
     return room(peers4, this.added[0]!, pages4) && room(peers6, this.added[1]!, pages6)
   }
 
-  /** Is it the torrent's turn? `growing` null: everybody's. Each has one. */
-  take(sheet: Int32Array, at: number, growing: boolean | null): boolean {
+  /**
+   * True if the torrent belongs to this pass, which happens once per torrent. `growing` is null if there is
+   * only one pass.
+   */
+  take(chunk: Int32Array, at: number, growing: boolean | null): boolean {
     const { store } = this.table
-    if (store.accessActive && !allowed(store, sheet, at + 1)) return false
-    const k = store.torrent(sheet, at + 1)
+    if (store.accessActive && !allowed(store, chunk, at + 1)) return false
+    const k = store.torrent(chunk, at + 1)
     if (k < 0) return growing !== false
     const number = k / RECORD
     const peers = (this.known[number] ?? 0) - 1
@@ -124,15 +136,15 @@ class Wanted {
   }
 }
 
-/** One swarm after the other, laid beside what is there. */
-class Laying {
+/** Builds one swarm at a time beside the existing one. */
+class SwarmBuilder {
   private readonly table: Table
   private readonly sets = new Int32Array(SETS)
   private readonly lifeBuckets: number
-  /** The torrent that is being laid; -1: none. */
+  /** Record offset of the torrent being built, or -1. */
   private k = -1
-  /** Its first record, and where it begins. */
-  private sheet = new Int32Array(0)
+  /** The header and publication of the torrent's first record. */
+  private chunk = new Int32Array(0)
   private flags = 0
 
   constructor(table: Table) {
@@ -140,66 +152,68 @@ class Laying {
     this.lifeBuckets = lifeBucketsOf(table.store)
   }
 
-  /** False: there is no room for another torrent. */
-  begin(sheet: Int32Array, at: number): boolean {
+  /** Starts a torrent. Returns false if the torrent table is full. */
+  begin(chunk: Int32Array, at: number): boolean {
     const { table } = this
-    const known = table.store.torrent(sheet, at + 1)
-    this.k = known >= 0 ? known : table.create(sheet, at + 1)
+    const known = table.store.torrent(chunk, at + 1)
+    this.k = known >= 0 ? known : table.create(chunk, at + 1)
     if (this.k < 0) table.store.count('torrents_refused_full')
-    this.sheet = sheet.slice(at, at + HEAD + sheet[at + 10]!)
+    this.chunk = chunk.slice(at, at + HEAD + chunk[at + 10]!)
     this.flags = 0
     return this.k >= 0
   }
 
-  peers(sheet: Int32Array, at: number): void {
+  peers(chunk: Int32Array, at: number): void {
     const { peers4, peers6 } = this.table.store
-    const detailed = (sheet[at]! & DETAILED) !== 0
-    let o = at + HEAD + sheet[at + 10]!
-    for (let i = sheet[at + 8]!; i > 0; i--, o += peerWords(false, detailed))
-      this.peer(peers4, sheet, o, 1, 0, detailed)
-    for (let i = sheet[at + 9]!; i > 0; i--, o += peerWords(true, detailed))
-      this.peer(peers6, sheet, o, 4, IPV6_SETS, detailed)
+    const detailed = (chunk[at]! & DETAILED) !== 0
+    let o = at + HEAD + chunk[at + 10]!
+    for (let i = chunk[at + 8]!; i > 0; i--, o += peerWords(false, detailed))
+      this.peer(peers4, chunk, o, 1, 0, detailed)
+    for (let i = chunk[at + 9]!; i > 0; i--, o += peerWords(true, detailed))
+      this.peer(peers6, chunk, o, 4, IPV6_SETS, detailed)
   }
 
-  /** `words`: of the address. `first`: the family's first set. */
+  /**
+   * Adds one peer. `words` is the size of its address, and `first` is the offset of its family's first set.
+   */
   private peer(
     family: Family,
-    sheet: Int32Array,
+    chunk: Int32Array,
     o: number,
     words: number,
     first: number,
     detailed: boolean,
   ): void {
     const { store } = this.table
-    const said = sheet[o + words]!
-    const age = said & AGE
+    const stateWord = chunk[o + words]!
+    const age = stateWord & AGE
     if (age > this.lifeBuckets) return
     for (let i = 0; i < words; i++) {
-      family.key[2 * i] = sheet[o + i]!
-      family.key[2 * i + 1] = sheet[o + i]! >>> 16
+      family.key[2 * i] = chunk[o + i]!
+      family.key[2 * i + 1] = chunk[o + i]! >>> 16
     }
-    family.key[2 * words] = said >>> 16
-    const unit = family.insert(this.sets, first + ((said & SEEDS) !== 0 ? 2 : 0))
+    family.key[2 * words] = stateWord >>> 16
+    const unit = family.insert(this.sets, first + ((stateWord & SEEDS) !== 0 ? 2 : 0))
     if (unit < 0) {
       store.count('peers_refused_full')
       return
     }
     const q = unit * family.stride + family.keyLength
     family.units[q] = store.control[C_BUCKET]! - age
-    family.units[q + 1] = sheet[o + words + 1]!
-    family.units[q + 2] = sheet[o + words + 1]! >>> 16
+    family.units[q + 1] = chunk[o + words + 1]!
+    family.units[q + 2] = chunk[o + words + 1]! >>> 16
     const kind =
       words === 1
-        ? addressClass4(sheet[o]!)
-        : addressClass6(sheet[o]!, sheet[o + 1]!, sheet[o + 2]!, sheet[o + 3]!)
+        ? addressClass4(chunk[o]!)
+        : addressClass6(chunk[o]!, chunk[o + 1]!, chunk[o + 2]!, chunk[o + 3]!)
     if (kind !== PUBLIC) this.flags = HAS_PRIVATE
     for (let i = 0; i < DETAIL_WORDS && family.details.length > 0; i++)
-      family.details[unit * DETAIL_WORDS + i] = detailed ? sheet[o + words + 2 + i]! : 0
+      family.details[unit * DETAIL_WORDS + i] = detailed ? chunk[o + words + 2 + i]! : 0
   }
 
-  /** The swarm takes its place. */
+  /** Swaps the new swarm in. */
   finish(): void {
-    const { k, table, sets, sheet } = this
+    const { k, table, sets, chunk: sheet } = this
     if (k < 0) return
     this.k = -1
     const { store } = table
@@ -211,21 +225,21 @@ class Laying {
     this.extend(k, old)
     torrents[k + T_COMPLETED] = sheet[6]!
     torrents[k + T_FLAGS] = this.flags
-    // Browsers stay: their sockets are here.
+    // WebSocket peers are kept, because they are connected to this cluster.
     const e = store.extension(k)
     const empty = sets.every((word) => word === 0) && (e < 0 || !hasWeb(store, e))
-    // All of its peers may have expired by this cluster's settings: then it is empty since now.
+    // If all its peers have expired under this cluster's settings, the swarm counts as empty from now on.
     const since = store.control[C_BUCKET]! - Math.max(0, sheet[7]! - 1)
     torrents[k + T_EMPTY_SINCE] = empty ? (since & 0xffff) | 0x10000 : 0
     this.publish(k)
-    tagAnew(store, k)
+    rebuildTagState(store, k)
     table.leaveSection(k)
     for (let at = 0; at < SETS; at += 2) (at < IPV6_SETS ? peers4 : peers6).clear(old, at)
     sets.fill(0)
     table.dropIfUnused(k)
   }
 
-  /** The half of it that only some torrents have: IPv6 peers, and the index of tags. */
+  /** Swaps in the part that lives in the extension record: the IPv6 peers and the tag index. */
   private extend(k: number, old: Int32Array): void {
     const { sets } = this
     const { store } = this.table
@@ -241,11 +255,11 @@ class Laying {
     old.set(extensions.subarray(e, e + 4), IPV6_SETS)
     extensions.set(sets.subarray(IPV6_SETS), e)
     store.tags.clear(extensions, e + E_TAGS)
-    for (const word of [E_TWIN_LEECHERS, E_TWIN_SEEDERS]) extensions[e + word] = 0
+    for (const word of [E_DUAL_STACK_LEECHERS, E_DUAL_STACK_SEEDERS]) extensions[e + word] = 0
   }
 
   private publish(k: number): void {
-    const { sheet } = this
+    const { chunk: sheet } = this
     const { store } = this.table
     if (sheet[10] === 0) freePublication(store, k)
     else if (writePublication(store, k, sheet, HEAD)) {

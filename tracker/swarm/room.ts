@@ -1,23 +1,23 @@
-// How much of the table one address may have: all while there is room, a share when it is nearly full, so
-// that nobody fills it alone. Refuses: to be exact; front ends count for themselves who comes from where.
+// The per-address peer limit. There is none until the table is nearly full, and then it keeps one address
+// from filling the rest. It is approximate, because each front end counts addresses on its own.
 
 import { PAGE } from './layout.ts'
 import type { Store } from './store.ts'
 
-/** Nearly full: this share of the peers or torrents that there is room for. */
-const NEARLY = 0.75
-/** Of a nearly full table one address (/32, /64) has at most this share of the peers... */
-const SHARE = 1 / 64
-/** ...and never less than so many: a network behind one address is people, too. */
-const PEERS_LEAST = 1000
+/** The table counts as nearly full above this fraction of its peer or torrent capacity. */
+const NEARLY_FULL = 0.75
+/** Fraction of the peer capacity that one address (/32 or /64) may use in a nearly full table. */
+const ADDRESS_SHARE = 1 / 64
+/** Lower bound on the limit, because many users may share one address. */
+const MIN_PEERS_PER_ADDRESS = 1000
 
-/** Peers that one address may have; Infinity while there is room. */
-export function peersAnAddress(store: Store): number {
+/** Returns the maximum number of peers per address, or Infinity while the table has enough space. */
+export function maxPeersPerAddress(store: Store): number {
   const { limits } = store.buffers
   const peers = (limits.pages4 + limits.pages6) * PAGE
   const full =
-    store.peers4.inUse > limits.pages4 * PAGE * NEARLY ||
-    store.peers6.inUse > limits.pages6 * PAGE * NEARLY ||
-    store.torrentCount > limits.torrents * NEARLY
-  return full ? Math.max(PEERS_LEAST, peers * SHARE) : Number.POSITIVE_INFINITY
+    store.peers4.inUse > limits.pages4 * PAGE * NEARLY_FULL ||
+    store.peers6.inUse > limits.pages6 * PAGE * NEARLY_FULL ||
+    store.torrentCount > limits.torrents * NEARLY_FULL
+  return full ? Math.max(MIN_PEERS_PER_ADDRESS, peers * ADDRESS_SHARE) : Number.POSITIVE_INFINITY
 }

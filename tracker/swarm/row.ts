@@ -1,12 +1,12 @@
-// A torrent as lists show it, read beside the writer: all of it of one moment, or nothing. Allocates nothing
-// between two looks at the sequence number. Refuses: peers, and to write to the table.
+// Reads a torrent's counts and publication for listings, concurrently with the writer. A read is either
+// consistent or fails, and allocates nothing inside the seqlock.
 
 import { RECORD, T_COMPLETED, T_SEQUENCE, T_STATE } from './layout.ts'
 import { READ_WORDS, readWords } from './publications.ts'
 import { lock, type Store } from './store.ts'
 
-/** Looks at a swarm that keeps changing. */
-const TRIES = 64
+/** Maximum number of read attempts on a swarm that keeps changing. */
+const MAX_READ_TRIES = 64
 
 export class SwarmRow {
   readonly hash = new Int32Array(5)
@@ -14,11 +14,11 @@ export class SwarmRow {
   leechers = 0
   completed = 0
   published = false
-  /** If it is published: as `readWords` has them. */
+  /** The publication in the format of `readWords`. Valid if `published` is true. */
   readonly publication = new Int32Array(READ_WORDS)
-  /** The swarm's sequence number: as long as it is this, nothing has changed. */
+  /** The swarm's sequence number at the read. The swarm is unchanged as long as it still has this number. */
   sequence = 0
-  /** It changed whenever it was looked at: nothing is known of it. */
+  /** True if the last read failed because the swarm kept changing. */
   busy = false
   protected readonly store: Store
 
@@ -26,33 +26,34 @@ export class SwarmRow {
     this.store = store
   }
 
-  /** Word offset of the torrent of an info_hash, five words at words[at]; -1: none. */
+  /** Returns the word offset of the torrent with the info_hash at words[at], or -1 if there is none. */
   find(words: Int32Array, at: number): number {
     const { store } = this
     for (let tries = 0; ; tries++) {
       const before = store.indexSequence
       const k = store.torrent(words, at)
-      if (k >= 0 || tries === TRIES || ((before & 1) === 0 && store.indexSequence === before)) return k
+      if (k >= 0 || tries === MAX_READ_TRIES || ((before & 1) === 0 && store.indexSequence === before))
+        return k
     }
   }
 
-  /** Reads the torrent at word offset `k`. False: there is none, or it changed whenever it was looked at. */
+  /** Reads the torrent at word offset `k`. Returns false if there is none or it kept changing. */
   read(k: number): boolean {
     const { torrents, buffers } = this.store
     this.busy = false
     if (k < 0 || k + RECORD > torrents.length) return false
-    for (let tries = 0; tries < TRIES; tries++) {
+    for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
       if (!buffers.ordered) {
         lock(torrents, k + T_SEQUENCE)
         this.sequence = Atomics.load(torrents, k + T_SEQUENCE) - 1
-        const there = this.copy(k)
+        const exists = this.copy(k)
         Atomics.store(torrents, k + T_SEQUENCE, this.sequence)
-        return there
+        return exists
       }
       this.sequence = Atomics.load(torrents, k + T_SEQUENCE)
       if ((this.sequence & 1) !== 0) continue
-      const there = this.copy(k)
-      if (Atomics.load(torrents, k + T_SEQUENCE) === this.sequence) return there
+      const exists = this.copy(k)
+      if (Atomics.load(torrents, k + T_SEQUENCE) === this.sequence) return exists
     }
     this.busy = true
     return false

@@ -1,15 +1,16 @@
-// A scrape that meets the writer in its swarm tells counts that the swarm has had, never half of a change.
+// Tests that a scrape during a write returns counts that the swarm really had, never those of a partial
+// change.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Announcer } from './announce.ts'
-import { bornTable } from './born.case.ts'
+import { bootstrappedTable } from './born.case.ts'
 import { COMPLETED, compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './change.ts'
 import { limitsFor } from './layout.ts'
 import { Store } from './store.ts'
 
-test('a peer that completes is counted once, wherever the writer stands', (t) => {
-  const { store, apply } = bornTable(limitsFor(16 << 20, false))
+test('counts a completing peer once in the middle of the write', (t) => {
+  const { store, apply } = bootstrappedTable(limitsFor(16 << 20, false))
   const put = (torrent: number, peer: number, flags: number): void => {
     const [words, logged] = [new Int32Array(24), new Int32Array(24)]
     words[0] = PUT | flags | (peer << 16)
@@ -27,7 +28,7 @@ test('a peer that completes is counted once, wherever the writer stands', (t) =>
   for (const peer of [1, 2, 3, 4]) put(1, peer, 0)
   put(1, 4, SEEDER | COMPLETED)
   put(2, 1, SEEDER)
-  // It is among the seeders by then, and still among the leechers.
+  // At the time of the removal, the peer is in both the seeder and the leecher set.
   const { peers4 } = store
   const remove = peers4.remove.bind(peers4)
   const seen: number[][] = []

@@ -1,4 +1,4 @@
-// Settings, access lists, connection IDs, addresses and the batch rule: what the log does to them.
+// Tests how log entries affect settings, access lists, connection IDs, address classes and batch ordering.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -13,20 +13,20 @@ import {
   accessEntry,
   BatchWriter,
   batchEntry,
-  birthEntry,
+  bootstrapEntry,
+  clusterVersionEntry,
   idKeyEntry,
-  levelEntry,
-  readBirth,
+  readBootstrapRecord,
   settingsEntry,
 } from './entry.ts'
 import { allocate, limitsFor } from './layout.ts'
-import { DEFAULT_SETTINGS, settingsFault } from './settings.ts'
+import { DEFAULT_SETTINGS, validateSettings } from './settings.ts'
 import { Store } from './store.ts'
 
 const LIMITS = { ...limitsFor(32 << 20, false), access: 200 }
 const MEMBER = 2 ** 45 + 77
 
-function world() {
+function setUp() {
   const store = new Store(allocate(LIMITS, true))
   const parts: number[][] = []
   const batches: string[] = []
@@ -43,7 +43,7 @@ function world() {
     settings: DEFAULT_SETTINGS,
     level: 1,
   }
-  apply.apply(birthEntry(birth))
+  apply.apply(bootstrapEntry(birth))
   return { store, apply, parts, batches, birth }
 }
 
@@ -75,40 +75,40 @@ function batch(number: number, changes: Int32Array[], timeMs = 0, incarnation = 
   return batchEntry(timeMs, [writer.bytes()])
 }
 
-test('the birth record is what the first entry says, and only the first counts', () => {
-  const w = world()
+test('applies only the first bootstrap record', () => {
+  const w = setUp()
   assert.equal(clusterIdOf(w.store), w.birth.clusterId)
-  assert.deepEqual(readBirth(birthEntry(w.birth)), w.birth)
-  assert.equal(readBirth(batch(1, [])), null)
-  w.apply.apply(birthEntry({ ...w.birth, clusterId: '0'.repeat(32) }))
+  assert.deepEqual(readBootstrapRecord(bootstrapEntry(w.birth)), w.birth)
+  assert.equal(readBootstrapRecord(batch(1, [])), null)
+  w.apply.apply(bootstrapEntry({ ...w.birth, clusterId: '0'.repeat(32) }))
   assert.equal(clusterIdOf(w.store), w.birth.clusterId)
 })
 
-test('settings change one by one; a faulty change is ignored by every member alike', () => {
-  const w = world()
+test('updates settings individually and ignores an invalid update', () => {
+  const w = setUp()
   w.apply.apply(settingsEntry({ intervalSeconds: 900 }))
   assert.deepEqual(w.store.settings, { ...DEFAULT_SETTINGS, intervalSeconds: 900 })
   w.apply.apply(settingsEntry({ intervalSeconds: 5000 }))
   assert.equal(w.store.settings.intervalSeconds, 900, 'above the largest interval')
   w.apply.apply(settingsEntry({ allowPrivate: 'off', numwantMax: 20, numwantDefault: 10 }))
   assert.equal(w.store.settings.allowPrivate, 'off')
-  assert.match(settingsFault({ ...DEFAULT_SETTINGS, numwantMax: 0 })!, /numwantMax is 0/)
-  assert.equal(settingsFault(DEFAULT_SETTINGS), null)
+  assert.match(validateSettings({ ...DEFAULT_SETTINGS, numwantMax: 0 })!, /numwantMax is 0/)
+  assert.equal(validateSettings(DEFAULT_SETTINGS), null)
 })
 
-test('settings that an older version does not know are in force from their level on', () => {
-  const w = world()
+test('applies newer settings only from the cluster version that supports them', () => {
+  const w = setUp()
   const change = settingsEntry({ publish: 'token', lsd: true, intervalSeconds: 900 })
   w.apply.apply(change)
   assert.deepEqual(w.store.settings, { ...DEFAULT_SETTINGS, intervalSeconds: 900 })
-  w.apply.apply(levelEntry(3, [1, 2, 3, 4]))
+  w.apply.apply(clusterVersionEntry(3, [1, 2, 3, 4]))
   w.apply.apply(change)
   assert.deepEqual([w.store.settings.publish, w.store.settings.lsd], ['token', true])
-  assert.match(settingsFault({ ...DEFAULT_SETTINGS, publish: 'all' as 'token' })!, /anyone, token, nobody/)
+  assert.match(validateSettings({ ...DEFAULT_SETTINGS, publish: 'all' as 'token' })!, /anyone, token, nobody/)
 })
 
-test('a batch counts only if it is the next of its member: repeats, gaps and old incarnations are refused', () => {
-  const w = world()
+test("applies only a member's next batch and ignores duplicates, gaps and old incarnations", () => {
+  const w = setUp()
   w.apply.apply(batch(1, [change(1, 10)]))
   w.apply.apply(batch(1, [change(1, 11)]))
   w.apply.apply(batch(3, [change(1, 12)]))
@@ -136,8 +136,8 @@ test('a batch counts only if it is the next of its member: repeats, gaps and old
   assert.deepEqual(w.apply.lastBatch(MEMBER), { incarnation: 0, number: 0 })
 })
 
-test('cluster time only moves forward, and at most a little an entry', () => {
-  const w = world()
+test('cluster time only moves forward, by a bounded step per entry', () => {
+  const w = setUp()
   w.apply.apply(batch(1, [], 1500))
   assert.equal(w.store.timeMs, 1500)
   w.apply.apply(batch(2, [], 900))
@@ -146,37 +146,37 @@ test('cluster time only moves forward, and at most a little an entry', () => {
   assert.equal(w.store.timeMs, 1500 + MAX_STEP_MS)
 })
 
-test('allow and deny lists work at once, by revision, and a denied swarm is emptied', () => {
-  const w = world()
+test('applies allow and deny lists together by revision, and empties a denied swarm', () => {
+  const w = setUp()
   const announcer = new Announcer(w.store, 1)
   const out = new Uint16Array(900)
-  const ask = (hash: number) => announcer.announce(change(hash, 5), 0, 50, 1, out, 0)
+  const classify = (hash: number) => announcer.announce(change(hash, 5), 0, 50, 1, out, 0)
   w.apply.apply(batch(1, [change(1, 1), change(2, 1), change(2, 2)], 1000))
   w.apply.apply(accessEntry(DENY, 'replace', 4, hashBytes(2, 9)))
-  assert.equal(ask(1), CHANGE)
-  assert.equal(ask(2), DENIED)
+  assert.equal(classify(1), CHANGE)
+  assert.equal(classify(2), DENIED)
   w.apply.apply(batch(2, [change(2, 3)], 2000))
   assert.equal(w.store.counter('changes_denied'), 1)
   assert.equal(w.store.peerCount, 1, 'the sweep has emptied the denied swarm')
   w.apply.apply(accessEntry(ALLOW, 'replace', 1, hashBytes(1, 2)))
-  assert.equal(ask(1), CHANGE)
-  assert.equal(ask(2), DENIED, 'deny wins')
-  assert.equal(ask(3), DENIED, 'not on the allow list')
+  assert.equal(classify(1), CHANGE)
+  assert.equal(classify(2), DENIED, 'deny wins')
+  assert.equal(classify(3), DENIED, 'not on the allow list')
   w.apply.apply(accessEntry(DENY, 'remove', 0, hashBytes(2, 9)))
-  assert.equal(ask(2), CHANGE)
+  assert.equal(classify(2), CHANGE)
   assert.deepEqual(accessState(w.store, DENY), { active: false, entries: 0, revision: 5 })
   w.apply.apply(accessEntry(ALLOW, 'replace', 1, hashBytes(7)))
-  assert.equal(ask(7), DENIED, 'an old revision is ignored')
+  assert.equal(classify(7), DENIED, 'an old revision is ignored')
   w.apply.apply(accessEntry(ALLOW, 'add', 2, hashBytes(7)))
-  assert.equal(ask(7), CHANGE)
+  assert.equal(classify(7), CHANGE)
   assert.equal(accessEntries(w.store, ALLOW).length, 3)
   w.apply.apply(accessEntry(ALLOW, 'replace', 3, hashBytes()))
-  assert.equal(ask(1), DENIED, 'an empty allow list allows nothing')
+  assert.equal(classify(1), DENIED, 'an empty allow list allows nothing')
   w.apply.apply(accessEntry(ALLOW, 'off', 4, hashBytes()))
-  assert.equal(ask(3), CHANGE)
+  assert.equal(classify(3), CHANGE)
 })
 
-test('access lists agree with sets whatever is done to them, and never exceed their limit', () => {
+test('access lists match a set model under random operations and never exceed their limit', () => {
   fc.assert(
     fc.property(
       fc.array(
@@ -188,7 +188,7 @@ test('access lists agree with sets whatever is done to them, and never exceed th
         { maxLength: 20 },
       ),
       (steps) => {
-        const w = world()
+        const w = setUp()
         const sets = { 1: new Set<number>(), 2: new Set<number>() }
         const active = { 1: false, 2: false }
         for (const { list, operation, hashes } of steps) {
@@ -212,18 +212,18 @@ test('access lists agree with sets whatever is done to them, and never exceed th
     ),
     { numRuns: 60 },
   )
-  const w = world()
+  const w = setUp()
   w.apply.apply(accessEntry(DENY, 'replace', 0, hashBytes(...Array.from({ length: 201 }, (_, i) => i * 7))))
   assert.equal(accessState(w.store, DENY).entries, 0, 'over the limit: nothing of it')
 })
 
-test('a connection ID is good at every member, for its address, for two windows and the grace; then never', () => {
-  const a = world()
-  const b = world()
+test('a connection ID is valid on every member, only for its address, for two windows plus the grace windows', () => {
+  const a = setUp()
+  const b = setUp()
   const ids = new ConnectionIds(a.store)
   const others = new ConnectionIds(b.store)
   let number = 0
-  const at = (w: ReturnType<typeof world>, ms: number) => {
+  const at = (w: ReturnType<typeof setUp>, ms: number) => {
     for (let t = w.store.timeMs; t < ms; ) {
       t = Math.min(ms, t + MAX_STEP_MS)
       w.apply.apply(batch(++number, [], t, w === a ? 1 : 2))
@@ -259,7 +259,7 @@ test('a connection ID is good at every member, for its address, for two windows 
   assert.equal(others.check(others.lo, others.hi, 1, 2, 3, 5), false)
 })
 
-test('addresses are told apart as RFC 6890 does', () => {
+test('classifies addresses according to RFC 6890', () => {
   const four = (text: string) => {
     const [a, b, c, d] = text.split('.').map(Number) as [number, number, number, number]
     return addressClass4(a | (b << 8) | (c << 16) | (d << 24))
@@ -297,8 +297,8 @@ test('addresses are told apart as RFC 6890 does', () => {
   assert.equal(six(0x20, 0x01, 0x0d, 0xb8), BOGON)
 })
 
-test('private peers are shown to private askers only, unless told otherwise', () => {
-  const w = world()
+test('returns private peers only to private clients unless allowPrivate is on', () => {
+  const w = setUp()
   const announcer = new Announcer(w.store, 1)
   const out = new Uint16Array(900)
   const inside = change(1, 1)
@@ -307,8 +307,8 @@ test('private peers are shown to private askers only, unless told otherwise', ()
   const another = change(1, 3)
   another[1] = 0x09080808
   w.apply.apply(batch(1, [inside, outside, another]))
-  const seen = (asker: Int32Array) => {
-    assert.equal(announcer.announce(asker, 0, 50, 1, out, 0), NONE)
+  const seen = (client: Int32Array) => {
+    assert.equal(announcer.announce(client, 0, 50, 1, out, 0), NONE)
     return Array.from({ length: announcer.count4 }, (_, i) => out[i * 3 + 2]).sort()
   }
   assert.deepEqual(seen(inside), [2, 3])
@@ -317,8 +317,8 @@ test('private peers are shown to private askers only, unless told otherwise', ()
   assert.deepEqual(seen(outside), [1, 3])
 })
 
-test('leave, repeated and unknown, is harmless', () => {
-  const w = world()
+test('ignores repeated leaves and leaves of unknown peers', () => {
+  const w = setUp()
   const announcer = new Announcer(w.store, 1)
   const out = new Uint16Array(900)
   w.apply.apply(batch(1, [change(1, 1, PUT, SEEDER), change(1, 2)]))

@@ -1,30 +1,33 @@
-// Settings that are in the log: every member obeys the same ones. Command-line values only seed them at
-// birth. Refuses: settings of one machine (ports, threads, paths); those are options (config/options.ts).
+// The replicated cluster settings, which are the same on every member. Command-line values only set their
+// initial values at bootstrap. Per-machine configuration, such as ports, threads and paths, is in
+// config/options.ts.
 
 import { C_SETTINGS } from './layout.ts'
 
-/** Word of the setting `tickets`: 0 off, 1 optional, 2 required. */
-export const TICKETS_WORD = C_SETTINGS + 7
+/** Control word of the passkey mode (the `tickets` setting): 0 off, 1 optional, 2 required. */
+export const PASSKEY_MODE_WORD = C_SETTINGS + 7
 
 export type Settings = {
-  /** Announce interval handed out when load allows, seconds. */
+  /** Announce interval under normal load, in seconds. */
   readonly intervalSeconds: number
-  /** Largest interval ever handed out, seconds; peers expire after twice this. */
+  /** Maximum announce interval in seconds. Peers expire after twice this time. */
   readonly intervalMaxSeconds: number
-  /** Peers given to a client that does not say how many it wants. */
+  /** Number of peers returned when a client does not specify numwant. */
   readonly numwantDefault: number
-  /** Most peers given to anyone. */
+  /** Maximum number of peers in a response. */
   readonly numwantMax: number
   /**
-   * `auto`: private addresses are taken, and shown to private askers only; `off`: refused; `on`: like any
-   * other.
+   * Policy for private IP addresses (unrelated to BEP 27). `auto` stores them and returns them only to
+   * private clients, `off` rejects them, and `on` treats them like any other address.
    */
   readonly allowPrivate: 'auto' | 'on' | 'off'
-  /** Who may say what a torrent is; from level 3 on. */
+  /** Who may publish torrent metadata. Requires cluster version 3. */
   readonly publish: 'anyone' | 'token' | 'nobody'
-  /** Peers that the LAN knows by BEP 14 are taken into the swarms; from level 3 on. */
+  /**
+   * If true, peers found by Local Service Discovery (BEP 14) are added to swarms. Requires cluster version 3.
+   */
   readonly lsd: boolean
-  /** Tickets: not looked at, counted where there is one, or asked of everybody; from level 4 on. */
+  /** The passkey mode: ignored, checked and accounted if present, or required. Requires cluster version 4. */
   readonly tickets: 'off' | 'optional' | 'required'
 }
 
@@ -39,7 +42,7 @@ export const DEFAULT_SETTINGS: Settings = {
   tickets: 'off',
 }
 
-/** What a setting may be: [least, most]. */
+/** Valid range of each numeric setting, as [min, max]. */
 const SETTING_LIMITS: { readonly [K in keyof Settings]?: readonly [number, number] } = {
   intervalSeconds: [10, 86_400],
   intervalMaxSeconds: [10, 86_400],
@@ -49,8 +52,8 @@ const SETTING_LIMITS: { readonly [K in keyof Settings]?: readonly [number, numbe
 
 const ALLOW_PRIVATE = ['auto', 'on', 'off'] as const
 const PUBLISH = ['anyone', 'token', 'nobody'] as const
-const TICKETS = ['off', 'optional', 'required'] as const
-/** Settings as words, in this order; more are only ever added at the end, with 0 as their default. */
+const PASSKEY_MODES = ['off', 'optional', 'required'] as const
+/** Encodes the settings as words. New settings must be appended and must have 0 as their default. */
 const settingsToWords = (settings: Settings): number[] => [
   settings.intervalSeconds,
   settings.intervalMaxSeconds,
@@ -59,7 +62,7 @@ const settingsToWords = (settings: Settings): number[] => [
   ALLOW_PRIVATE.indexOf(settings.allowPrivate),
   PUBLISH.indexOf(settings.publish),
   settings.lsd ? 1 : 0,
-  TICKETS.indexOf(settings.tickets),
+  PASSKEY_MODES.indexOf(settings.tickets),
 ]
 
 const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
@@ -70,23 +73,26 @@ const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
   allowPrivate: ALLOW_PRIVATE[words[at + 4]!] ?? 'auto',
   publish: PUBLISH[words[at + 5]!] ?? 'anyone',
   lsd: words[at + 6] === 1,
-  tickets: TICKETS[words[at + 7]!] ?? 'off',
+  tickets: PASSKEY_MODES[words[at + 7]!] ?? 'off',
 })
 
-/** What members of an older version do not read: it is not in force below its level. */
+/**
+ * Resets the settings that the given cluster version does not support to their defaults, because older
+ * members would not read them.
+ */
 export const settingsAt = <S extends Partial<Settings>>(level: number, settings: S): S => ({
   ...settings,
   ...(level < 3 ? { publish: DEFAULT_SETTINGS.publish, lsd: DEFAULT_SETTINGS.lsd } : {}),
   ...(level < 4 ? { tickets: DEFAULT_SETTINGS.tickets } : {}),
 })
 
-/** The first fault of `settings`, as a sentence; null if there is none. */
-export function settingsFault(settings: Settings): string | null {
+/** Validates the settings. Returns the first error message, or null if they are valid. */
+export function validateSettings(settings: Settings): string | null {
   for (const [name, limits] of Object.entries(SETTING_LIMITS)) {
     const value = settings[name as keyof Settings] as number
-    const [least, most] = limits!
-    if (!Number.isInteger(value) || value < least || value > most)
-      return `${name} is ${value}: it must be a whole number from ${least} to ${most}`
+    const [min, max] = limits!
+    if (!Number.isInteger(value) || value < min || value > max)
+      return `${name} is ${value}: it must be a whole number from ${min} to ${max}`
   }
   if (settings.intervalMaxSeconds < settings.intervalSeconds)
     return `intervalMaxSeconds (${settings.intervalMaxSeconds}) is below intervalSeconds (${settings.intervalSeconds})`
@@ -94,7 +100,7 @@ export function settingsFault(settings: Settings): string | null {
     return `numwantDefault (${settings.numwantDefault}) is above numwantMax (${settings.numwantMax})`
   if (!ALLOW_PRIVATE.includes(settings.allowPrivate)) return `allowPrivate is not one of auto, on, off`
   if (!PUBLISH.includes(settings.publish)) return `publish is not one of anyone, token, nobody`
-  if (!TICKETS.includes(settings.tickets)) return `tickets is not one of off, optional, required`
+  if (!PASSKEY_MODES.includes(settings.tickets)) return `tickets is not one of off, optional, required`
   if (typeof settings.lsd !== 'boolean') return `lsd is neither true nor false`
   return null
 }

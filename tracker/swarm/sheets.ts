@@ -1,16 +1,21 @@
-// The swarms of a table written down as sheets, for a cluster that takes them in place of its own
-// (replace.ts): torrents by info_hash, peers by address, so that equal swarms make equal sheets however they
-// lay. Ages go along, not times: each cluster has a clock of its own. Refuses: settings, lists, keys and
-// counters, which belong to a cluster; and to take a sheet for granted (`SheetReader`).
+// Serializes a table's swarms into restore chunks, which replace the swarms of a running cluster
+// (replace.ts). Torrents are sorted by info_hash and peers by address, so equal swarms give equal chunks
+// whatever their memory layout. Chunks carry ages instead of times, because each cluster has its own clock.
+// Settings, lists, keys and counters belong to a cluster and are left out. `RestoreChunkValidator` checks
+// chunks before they are proposed.
 //
-// A sheet is a row of records, in words. A record:
-//   0     MORE: further peers of the torrent before; DETAILS: each peer has 12 words more
+// A chunk is a sequence of records. Each starts with these words:
+//   0     flags: MORE (continues the previous torrent), DETAILED (12 more words per peer)
 //   1-5   info_hash
-//   6     completed                      7  buckets since the last peer left, 0: there are peers
-//   8     IPv4 peers of this record      9  IPv6 peers
-//   10    words of the publication (publications.ts), 0: none    11  its age in seconds
-//   then the publication; then the peers, IPv4 first: address 1 | 4 words; port << 16 | SEEDS | buckets since
-//   its last announce; tag; details 0 | 12 words
+//   6     completed downloads
+//   7     time buckets since the last peer left + 1, 0 if there are peers
+//   8     number of IPv4 peers in this record
+//   9     number of IPv6 peers in this record
+//   10    size of the publication in words (publications.ts), 0 for none
+//   11    age of the publication in seconds
+//
+// The publication follows, and then the peers, IPv4 first. Each peer has its address (1 or 4 words), `port <<
+// 16 | SEEDS | age in buckets`, its tag, and its details (0 or 12 words).
 
 import { DETAIL_WORDS } from './change.ts'
 import type { Family } from './family.ts'
@@ -30,30 +35,32 @@ import { publicationRecord, publicationWords, readPublication } from './publicat
 import type { Store } from './store.ts'
 import { tagOf } from './twins.ts'
 
-/** Words of a sheet at most: an entry that lets others pass, and goes into one message of Raft. */
-const SHEET_WORDS = 32 * 1024
+/**
+ * Maximum size of a chunk in words. It fits into one Raft message and does not delay other entries for long.
+ */
+const MAX_CHUNK_WORDS = 32 * 1024
 
 export const HEAD = 12
 export const MORE = 1
 export const DETAILED = 2
-/** Of a peer's second word. */
+/** SEEDS and AGE are masks for the word after a peer's address. */
 export const SEEDS = 0x8000
 export const AGE = 0x7fff
-/** An older one has expired, whatever the settings are. */
-const OLDEST = 10_800
+/** Age in time buckets beyond which a peer has expired under any settings. */
+const MAX_AGE_BUCKETS = 10_800
 
-/** Words of a peer: IPv4 or IPv6. */
+/** Returns the size of one peer in words. */
 export const peerWords = (v6: boolean, detailed: boolean): number =>
   (v6 ? 4 : 1) + 2 + (detailed ? DETAIL_WORDS : 0)
 
-/** The sheets of a table that does not change meanwhile; each is the caller's own. */
-export function* sheetsOf(store: Store): Generator<Int32Array<ArrayBuffer>> {
-  const writer = new SheetWriter(store)
+/** Yields the restore chunks of a table, which must not change meanwhile. Each chunk is a new array. */
+export function* restoreChunksOf(store: Store): Generator<Int32Array<ArrayBuffer>> {
+  const writer = new RestoreChunkWriter(store)
   for (const k of torrentsOf(store)) yield* writer.torrent(k)
   yield* writer.end()
 }
 
-/** Word offsets of the torrents in use, by info_hash. */
+/** Returns the word offsets of all torrents, sorted by info_hash. */
 export function torrentsOf(store: Store): number[] {
   const found: number[] = []
   for (let number = 0; number < store.control[C_TORRENT_TOP]!; number++)
@@ -61,7 +68,7 @@ export function torrentsOf(store: Store): number[] {
   return found.sort((a, b) => compareHashes(store.torrents, a, store.torrents, b))
 }
 
-/** Two info_hashes as their bytes are sorted. */
+/** Compares two info_hashes in byte order. */
 function compareHashes(a: Int32Array, at: number, b: Int32Array, bt: number): number {
   for (let i = 0; i < 5; i++) {
     const x = a[at + i]!
@@ -74,10 +81,10 @@ function compareHashes(a: Int32Array, at: number, b: Int32Array, bt: number): nu
 const bigEndian = (word: number): number =>
   ((word << 24) | ((word & 0xff00) << 8) | ((word >>> 8) & 0xff00) | (word >>> 24)) >>> 0
 
-class SheetWriter {
+class RestoreChunkWriter {
   private readonly store: Store
   private readonly detailed: boolean
-  private sheet = new Int32Array(SHEET_WORDS)
+  private chunk = new Int32Array(MAX_CHUNK_WORDS)
   private at = 0
 
   constructor(store: Store) {
@@ -98,22 +105,22 @@ class SheetWriter {
     let next6 = 0
     let words = publication?.length ?? 0
     for (let more = 0; more === 0 || next4 < peers4.length || next6 < peers6.length; more = MORE) {
-      if (this.at + HEAD + words + peerWords(true, detailed) > SHEET_WORDS) yield* this.end()
+      if (this.at + HEAD + words + peerWords(true, detailed) > MAX_CHUNK_WORDS) yield* this.end()
       const head = this.head(k, more, words, ageSeconds)
-      if (words > 0) this.sheet.set(publication!, this.at)
+      if (words > 0) this.chunk.set(publication!, this.at)
       this.at += words
       words = 0
       const taken4 = this.peers(store.peers4, peers4, next4)
       const taken6 = next4 + taken4 < peers4.length ? 0 : this.peers(store.peers6, peers6, next6)
-      this.sheet[head + 8] = taken4
-      this.sheet[head + 9] = taken6
+      this.chunk[head + 8] = taken4
+      this.chunk[head + 9] = taken6
       next4 += taken4
       next6 += taken6
     }
   }
 
   private head(k: number, more: number, words: number, ageSeconds: number): number {
-    const { sheet, at, store } = this
+    const { chunk: sheet, at, store } = this
     const since = store.torrents[k + T_EMPTY_SINCE]!
     sheet[at] = more | (this.detailed ? DETAILED : 0)
     sheet.set(store.torrents.subarray(k, k + 5), at + 1)
@@ -125,7 +132,7 @@ class SheetWriter {
     return at
   }
 
-  /** Units of both states by address; those that have expired are left out. */
+  /** Returns the unexpired leechers and seeders, sorted by address, each encoded as `unit * 2 + isSeeder`. */
   private peersOf(family: Family, set: Int32Array, leechers: number, seeders: number): number[] {
     const found: number[] = []
     const now = this.store.control[C_BUCKET]!
@@ -133,7 +140,7 @@ class SheetWriter {
       (seeds: 0 | 1) =>
       (unit: number): void => {
         const age = (now - family.units[unit * family.stride + family.keyLength]!) & 0xffff
-        if (age <= OLDEST) found.push(unit * 2 + seeds)
+        if (age <= MAX_AGE_BUCKETS) found.push(unit * 2 + seeds)
       }
     family.each(set, leechers, take(0))
     family.each(set, seeders, take(1))
@@ -147,13 +154,13 @@ class SheetWriter {
     })
   }
 
-  /** Writes as many as the sheet has room for; returns how many. */
+  /** Writes as many peers as fit into the current chunk and returns their number. */
   private peers(family: Family, found: readonly number[], from: number): number {
-    const { sheet, detailed } = this
+    const { chunk: sheet, detailed } = this
     const { units, stride, keyLength, details } = family
     const now = this.store.control[C_BUCKET]!
     const words = peerWords(keyLength > 3, detailed)
-    const count = Math.min(found.length - from, Math.floor((SHEET_WORDS - this.at) / words))
+    const count = Math.min(found.length - from, Math.floor((MAX_CHUNK_WORDS - this.at) / words))
     for (let i = from; i < from + count; i++) {
       const unit = found[i]! >>> 1
       const q = unit * stride
@@ -170,74 +177,80 @@ class SheetWriter {
 
   *end(): Generator<Int32Array<ArrayBuffer>> {
     if (this.at === 0) return
-    yield this.sheet.slice(0, this.at)
-    this.sheet.fill(0)
+    yield this.chunk.slice(0, this.at)
+    this.chunk.fill(0)
     this.at = 0
   }
 }
 
 /**
- * Looks at sheets in their order before they get into a log, where everybody would have to take them: each
- * torrent once, each peer once, nothing that is longer than the sheet.
+ * Validates restore chunks in order before they enter the log, where every member would have to apply them.
+ * Torrents and peers must be sorted and unique, and records must fit into their chunk.
  */
-export class SheetReader {
+export class RestoreChunkValidator {
   torrents = 0
   peers = 0
   private readonly hash = new Int32Array(5)
-  /** Of the last peer, IPv4 or IPv6, and of the family that it was of; 0: none yet. */
+  /**
+   * Address and port of the previous peer. `family` is its address family, or 0 if the torrent has had no
+   * peer yet.
+   */
   private readonly key = new Uint16Array(9)
   private family = 0
 
-  /** Why the next sheet is none; null: it is one. After a fault nothing counts any more. */
-  fault(sheet: Int32Array): string | null {
-    if (sheet.length === 0 || sheet.length > SHEET_WORDS) return `a sheet of ${sheet.length} words`
-    for (let at = 0; at < sheet.length; ) {
-      if (at + HEAD > sheet.length) return 'a torrent is cut short'
-      const fault = this.head(sheet, at)
+  /**
+   * Validates the next chunk. Returns an error message, or null if it is valid. After an error the validator
+   * must not be used any more.
+   */
+  fault(chunk: Int32Array): string | null {
+    if (chunk.length === 0 || chunk.length > MAX_CHUNK_WORDS) return `a sheet of ${chunk.length} words`
+    for (let at = 0; at < chunk.length; ) {
+      if (at + HEAD > chunk.length) return 'a torrent is cut short'
+      const fault = this.head(chunk, at)
       if (fault !== null) return fault
-      const end = at + recordWords(sheet, at)
-      if (!(end <= sheet.length)) return 'a torrent is longer than its sheet'
-      const detailed = (sheet[at]! & DETAILED) !== 0
-      let peer = at + HEAD + sheet[at + 10]!
+      const end = at + recordWords(chunk, at)
+      if (!(end <= chunk.length)) return 'a torrent is longer than its sheet'
+      const detailed = (chunk[at]! & DETAILED) !== 0
+      let peer = at + HEAD + chunk[at + 10]!
       for (const v6 of [false, true])
-        for (let i = sheet[at + (v6 ? 9 : 8)]!; i > 0; i--, peer += peerWords(v6, detailed))
-          if (!this.peer(sheet, peer, v6)) return 'the peers of a torrent are not in their order'
+        for (let i = chunk[at + (v6 ? 9 : 8)]!; i > 0; i--, peer += peerWords(v6, detailed))
+          if (!this.peer(chunk, peer, v6)) return 'the peers of a torrent are not in their order'
       at = end
     }
     return null
   }
 
-  private head(sheet: Int32Array, at: number): string | null {
-    const order = this.torrents === 0 ? 1 : compareHashes(sheet, at + 1, this.hash, 0)
-    const more = (sheet[at]! & MORE) !== 0
-    if ((sheet[at]! & ~(MORE | DETAILED)) !== 0) return 'a torrent of an unknown kind'
+  private head(chunk: Int32Array, at: number): string | null {
+    const order = this.torrents === 0 ? 1 : compareHashes(chunk, at + 1, this.hash, 0)
+    const more = (chunk[at]! & MORE) !== 0
+    if ((chunk[at]! & ~(MORE | DETAILED)) !== 0) return 'a torrent of an unknown kind'
     if (more ? this.torrents === 0 || order !== 0 : order <= 0) return 'the torrents are not in their order'
-    const publication = sheet[at + 10]!
-    if (sheet[at + 8]! < 0 || sheet[at + 9]! < 0 || publication < 0) return 'a torrent with less than nothing'
-    if (sheet[at + 6]! < 0 || sheet[at + 7]! < 0 || sheet[at + 7]! > 0x10000 || sheet[at + 11]! < 0)
+    const publication = chunk[at + 10]!
+    if (chunk[at + 8]! < 0 || chunk[at + 9]! < 0 || publication < 0) return 'a torrent with less than nothing'
+    if (chunk[at + 6]! < 0 || chunk[at + 7]! < 0 || chunk[at + 7]! > 0x10000 || chunk[at + 11]! < 0)
       return 'a torrent with a count that is none'
-    if (publication > 0 && (more || at + HEAD >= sheet.length)) return 'a publication out of its place'
-    const first = sheet[at + HEAD]!
+    if (publication > 0 && (more || at + HEAD >= chunk.length)) return 'a publication out of its place'
+    const first = chunk[at + HEAD]!
     if (publication > 0 && ((first & 0xff) === 0 || publicationWords(first) !== publication))
       return 'a publication of another length'
     if (more) return null
-    this.hash.set(sheet.subarray(at + 1, at + 6))
+    this.hash.set(chunk.subarray(at + 1, at + 6))
     this.family = 0
     this.torrents++
     return null
   }
 
-  /** False: it does not come after the one before. */
-  private peer(sheet: Int32Array, at: number, v6: boolean): boolean {
+  /** Returns false if the peer does not sort after the previous one or is too old. */
+  private peer(chunk: Int32Array, at: number, v6: boolean): boolean {
     const { key } = this
     const family = v6 ? 2 : 1
     const words = v6 ? 4 : 1
     let order = family - this.family
     this.peers++
-    if (order < 0 || (sheet[at + words]! & AGE) > OLDEST) return false
+    if (order < 0 || (chunk[at + words]! & AGE) > MAX_AGE_BUCKETS) return false
     for (let i = 0; i <= 2 * words; i++) {
       const half =
-        (i < 2 * words ? sheet[at + (i >> 1)]! >>> (16 * (i & 1)) : sheet[at + words]! >>> 16) & 0xffff
+        (i < 2 * words ? chunk[at + (i >> 1)]! >>> (16 * (i & 1)) : chunk[at + words]! >>> 16) & 0xffff
       if (order === 0) order = half - key[i]!
       key[i] = half
     }
@@ -246,9 +259,9 @@ export class SheetReader {
   }
 }
 
-/** Words of the record at sheet[at..]. */
-export function recordWords(sheet: Int32Array, at: number): number {
-  const detailed = (sheet[at]! & DETAILED) !== 0
-  const peers = sheet[at + 8]! * peerWords(false, detailed) + sheet[at + 9]! * peerWords(true, detailed)
-  return HEAD + sheet[at + 10]! + peers
+/** Returns the size in words of the record at chunk[at..]. */
+export function recordWords(chunk: Int32Array, at: number): number {
+  const detailed = (chunk[at]! & DETAILED) !== 0
+  const peers = chunk[at + 8]! * peerWords(false, detailed) + chunk[at + 9]! * peerWords(true, detailed)
+  return HEAD + chunk[at + 10]! + peers
 }

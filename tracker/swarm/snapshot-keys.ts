@@ -1,17 +1,17 @@
-// What of a table belongs to one cluster only: the connection-ID keys, its ID, its members' batch numbers.
-// Taken out of a snapshot that leaves the cluster, put anew into one that becomes another; and the table laid
-// anew, so that its order says nothing of the secret that it was laid by.
+// Converts between snapshots and backups. A backup has the cluster's secrets removed, and its table is
+// rebuilt so that the layout does not reveal the hash key. A cluster bootstrapped from a backup gets a new
+// ID, new keys and empty batch numbers.
 
-import { markBorn } from './apply.ts'
+import { initializeTable } from './apply.ts'
 import { ID_KEY_WORDS } from './connection-id.ts'
-import { copyTable, type Secret } from './copy.ts'
-import type { Birth } from './entry.ts'
+import { copyTable, type HashParameters } from './copy.ts'
+import type { BootstrapRecord } from './entry.ts'
 import { withoutTokens } from './issuing.ts'
 import {
   allocate,
   BATCH_MEMBERS,
   C_BATCHES,
-  C_BIRTH,
+  C_BOOTSTRAP,
   C_CREDENTIAL_KEYS,
   C_HASH_KEY,
   C_ID_KEYS,
@@ -25,29 +25,39 @@ const CREDENTIALS = bufferNumber('credentials')
 const ID_WORDS = 4
 const HASH_KEY_WORDS = 4
 
-/** The chunk without keys and tokens; itself when it has none. Throws SnapshotDamaged. */
+/**
+ * Returns the chunk with keys and token hashes zeroed, or the same chunk if it contains none. Throws
+ * SnapshotDamaged.
+ */
 export function withoutKeys(chunk: Uint8Array): Uint8Array {
   const { buffer, block, data } = openChunk(chunk)
   if (buffer === CREDENTIALS) return sealChunk(buffer, block, withoutTokens(data))
-  return changed(chunk, (words) => {
+  return editControl(chunk, (words) => {
     words.fill(0, C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)
     words.fill(0, C_HASH_KEY, C_HASH_KEY + HASH_KEY_WORDS)
     words.fill(0, C_CREDENTIAL_KEYS, C_CREDENTIAL_KEYS + CREDENTIAL_KEY_WORDS)
   })
 }
 
-/** The chunk as of a new cluster; itself when it says nothing of one. `clusterId`: 32 hexadecimal digits. */
-function reborn(chunk: Uint8Array, clusterId: string, idKey: readonly [number, number]): Uint8Array {
-  return changed(chunk, (words) => {
+/**
+ * Returns the chunk with a new cluster's ID (32 hex digits) and connection ID key, and without batch numbers.
+ * Chunks other than the control block are returned unchanged.
+ */
+function withClusterIdentity(
+  chunk: Uint8Array,
+  clusterId: string,
+  idKey: readonly [number, number],
+): Uint8Array {
+  return editControl(chunk, (words) => {
     words.fill(0, C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)
     words.set(idKey, C_ID_KEYS)
     words.fill(0, C_BATCHES, C_BATCHES + BATCH_MEMBERS * 4)
     for (let i = 0; i < ID_WORDS; i++)
-      words[C_BIRTH + i] = Number.parseInt(clusterId.slice(i * 8, i * 8 + 8), 16)
+      words[C_BOOTSTRAP + i] = Number.parseInt(clusterId.slice(i * 8, i * 8 + 8), 16)
   })
 }
 
-function changed(chunk: Uint8Array, change: (words: Int32Array) => void): Uint8Array {
+function editControl(chunk: Uint8Array, change: (words: Int32Array) => void): Uint8Array {
   const { buffer, block, data } = openChunk(chunk)
   if (buffer !== CONTROL || block !== 0) return chunk
   const copy = Uint8Array.from(data)
@@ -56,17 +66,19 @@ function changed(chunk: Uint8Array, change: (words: Int32Array) => void): Uint8A
 }
 
 /**
- * The chunks of a table as of nobody's cluster: laid as version 0.1.0 does it (level 1), under `seed`, which
- * may be known.
+ * Yields the chunks of the table rebuilt with the unkeyed hash of cluster version 1 under `seed`, which need
+ * not be secret.
  */
-export async function* anonymous(
+export async function* anonymizeSnapshot(
   chunks: AsyncIterable<Uint8Array>,
   seed: number,
 ): AsyncGenerator<Uint8Array> {
-  yield* relaid(chunks, { level: 1, seed, key: [0, 0, 0, 0] })
+  yield* rehashSnapshot(chunks, { level: 1, seed, key: [0, 0, 0, 0] })
 }
 
-/** A table from its chunks; without its secret only what is scanned can be found in it. */
+/**
+ * Builds a table from snapshot chunks. If they lack the hash key, the table can be scanned but not searched.
+ */
 export async function tableOf(chunks: AsyncIterable<Uint8Array>): Promise<Store> {
   let store: Store | null = null
   let restorer: Restorer | null = null
@@ -80,28 +92,34 @@ export async function tableOf(chunks: AsyncIterable<Uint8Array>): Promise<Store>
   return store
 }
 
-/** The chunks as of a new cluster, under its own secret. */
-export async function* relaid(chunks: AsyncIterable<Uint8Array>, secret: Secret): AsyncGenerator<Uint8Array> {
-  yield* takeSnapshot(laidAnew(await tableOf(chunks), secret)).chunks()
+/** Yields the chunks of the table rebuilt with other hash parameters. */
+export async function* rehashSnapshot(
+  chunks: AsyncIterable<Uint8Array>,
+  secret: HashParameters,
+): AsyncGenerator<Uint8Array> {
+  yield* takeSnapshot(rehashTable(await tableOf(chunks), secret)).chunks()
 }
 
-/** The same table under another secret. */
-export function laidAnew(from: Store, secret: Secret): Store {
+/** Returns a copy of the table, rebuilt with other hash parameters. */
+export function rehashTable(from: Store, secret: HashParameters): Store {
   const to = new Store(allocate(from.buffers.limits, true))
-  markBorn(to)
+  initializeTable(to)
   copyTable(from, to, secret)
   return to
 }
 
-export type Reborn = {
+export type RestoredIdentity = {
   readonly clusterId: string
-  /** The birth record of the new cluster, from that of the file. */
-  readonly birth: (birth: unknown) => Birth
+  /** Derives the new cluster's bootstrap record from the one in the backup. */
+  readonly birth: (original: unknown) => BootstrapRecord
   readonly renew: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
 }
 
-/** A new cluster that begins with the table of a file, at `level`. `words`: eleven random ones. */
-export function rebornAs(words: Int32Array, level: number): Reborn {
+/**
+ * Returns the identity of a new cluster that is bootstrapped from a backup at cluster version `level`.
+ * `words` must be eleven random words.
+ */
+export function newRestoredIdentity(words: Int32Array, level: number): RestoredIdentity {
   const hex = (word: number): string => (word >>> 0).toString(16).padStart(8, '0')
   const clusterId = [...words.subarray(0, 4)].map(hex).join('')
   const idKey = [words[4]!, words[5]!] as const
@@ -109,16 +127,17 @@ export function rebornAs(words: Int32Array, level: number): Reborn {
   const hashKey = [words[7]!, words[8]!, words[9]!, words[10]!] as const
   return {
     clusterId,
-    birth: (birth) => ({ ...(birth as Birth), clusterId, idKey, hashSeed, hashKey, level }),
-    renew: (chunks) => renewed(relaid(chunks, { level, seed: hashSeed, key: hashKey }), clusterId, idKey),
+    birth: (original) => ({ ...(original as BootstrapRecord), clusterId, idKey, hashSeed, hashKey, level }),
+    renew: (chunks) =>
+      reidentifySnapshot(rehashSnapshot(chunks, { level, seed: hashSeed, key: hashKey }), clusterId, idKey),
   }
 }
 
-/** The chunks under the ID and the keys of a new cluster. */
-export async function* renewed(
+/** Yields the chunks with the ID and connection ID key of a new cluster. */
+export async function* reidentifySnapshot(
   chunks: AsyncIterable<Uint8Array>,
   clusterId: string,
   idKey: readonly [number, number],
 ): AsyncGenerator<Uint8Array> {
-  for await (const chunk of chunks) yield reborn(chunk, clusterId, idKey)
+  for await (const chunk of chunks) yield withClusterIdentity(chunk, clusterId, idKey)
 }

@@ -1,10 +1,10 @@
-// Table <-> checksummed chunks: the used part of every buffer in order, 64 KiB a chunk, all-zero ones left
-// out. Equal applied index gives equal bytes. Refuses: files, streams and time; and a chunk that does not
-// fit.
+// Converts the table to and from checksummed snapshot chunks. The used part of each buffer is written in
+// order, 64 KiB per chunk, and all-zero chunks are omitted. Members at the same applied index produce
+// identical bytes.
 //
-// Chunk: words 0 magic, 1 buffer (or FIRST, LAST), 2 block, 3 bytes, 4 checksum of the bytes; then the bytes,
-// padded to 4. FIRST carries a manifest as JSON: limits, used bytes a buffer. LAST carries the number of
-// chunks.
+// A chunk has a five-word header: magic, buffer number (or FIRST or LAST), block number, data length in
+// bytes, and checksum. The data follows, padded to a multiple of 4 bytes. The FIRST chunk holds a JSON
+// manifest with the limits and the used bytes per buffer. The LAST chunk holds the number of chunks.
 
 import { BLOCK } from './cow.ts'
 import {
@@ -12,11 +12,11 @@ import {
   accountHeads,
   accountsFrom,
   C_ACCOUNTS,
+  C_CLUSTER_VERSION,
   C_CREDENTIALS,
   C_DIRECTORY_TOP,
   C_EXTENSION_TOP,
   C_INDEX_LEVEL,
-  C_LEVEL,
   C_NETWORKS,
   C_PUBLICATION_TOP,
   C_TORRENT_TOP,
@@ -25,14 +25,14 @@ import {
   NETWORK_WORDS,
   RECORD,
 } from './layout.ts'
-import { LEVEL, LevelUnknown } from './level.ts'
+import { LevelUnknown, MAX_CLUSTER_VERSION } from './level.ts'
 import { BUFFER_NAMES, type Store } from './store.ts'
 import { outgrownIndex } from './torrent-index.ts'
 
 const MAGIC = 0x534b4350 // "SKCP"
 const FIRST = 0xf1
 const LAST = 0xf2
-/** A sheet that waits to be put in force (staging.ts); behind LAST, and no part of the table. */
+/** Buffer number of a staged restore chunk (staging.ts). These follow LAST and are not part of the table. */
 export const STAGED = 0xf3
 const HEADER = 20
 
@@ -42,7 +42,7 @@ export class SnapshotDamaged extends Error {
 
 type Manifest = { readonly version: 1; readonly limits: Limits; readonly used: readonly number[] }
 
-/** A word-wise mix (not cryptographic) that notices any flipped, missing or swapped word. */
+/** Returns a non-cryptographic checksum that detects flipped, missing or swapped words. */
 export function checksum(bytes: Uint8Array): number {
   let h = 0x9e3779b1 ^ bytes.length
   const words = bytes.length >>> 2
@@ -56,7 +56,7 @@ export function checksum(bytes: Uint8Array): number {
   return (h ^ (h >>> 15)) | 0
 }
 
-/** `into`: where it is made, instead of in memory of its own. */
+/** Encodes a chunk with its header and checksum. `into` is an optional buffer to reuse. */
 export function sealChunk(
   buffer: number,
   block: number,
@@ -80,7 +80,7 @@ function accountBytes({ control, buffers }: Store): number {
   return top === 0 ? 0 : (accountsFrom(accountHeads(buffers.limits)) + top * ACCOUNT_WORDS) * 4
 }
 
-/** Bytes in use of each buffer, in the order of BUFFER_NAMES. */
+/** Returns the used bytes of each buffer, in the order of BUFFER_NAMES. */
 export function usedBytes(store: Store): number[] {
   const c = store.control
   const pages = (f: { pages: { top: number } }) => f.pages.top
@@ -108,23 +108,22 @@ export function usedBytes(store: Store): number[] {
   return BUFFER_NAMES.map((name) => used[name])
 }
 
-/** Of these only a slot here and there is ever written. */
+/** Buffers in which only scattered slots are written. */
 const SPARSE = new Set(['access', 'accounts'])
 
-/** The parts of the table that are written from end to end, and so take memory in full. */
+/** Returns the parts of the table that are written throughout and are therefore fully resident in memory. */
 export function filledParts(store: Store): Uint8Array[] {
   const used = usedBytes(store)
   return BUFFER_NAMES.flatMap((name, i) => {
-    // Each level of the index is as long as all before it, which are given back.
+    // The current index takes the second half. The smaller, outgrown ones before it have been released.
     const from = name === 'index' ? used[i]! / 2 : 0
     return SPARSE.has(name) ? [] : new Uint8Array(store.buffers[name]).subarray(from, used[i])
   })
 }
 
 /**
- * Begins a snapshot of this moment and yields its chunks; the table may change between two of them, and a
- * chunk is valid until the next is asked for.
- * `release` when it is given up early.
+ * Starts a point-in-time snapshot. The table may change between chunks, and each chunk is valid only until
+ * the next is requested. Call `release` to abandon the snapshot early.
  */
 export function takeSnapshot(store: Store): {
   bytes: number
@@ -135,7 +134,7 @@ export function takeSnapshot(store: Store): {
   const control = new Uint8Array(store.buffers.control).slice()
   store.cow.begin()
   const manifest: Manifest = { version: 1, limits: store.buffers.limits, used }
-  const room = new Uint8Array(HEADER + BLOCK)
+  const chunkBuffer = new Uint8Array(HEADER + BLOCK)
   return {
     bytes: used.reduce((a, b) => a + b, 0),
     release: () => store.cow.end(),
@@ -152,7 +151,7 @@ export function takeSnapshot(store: Store): {
             const data = whole.subarray(0, Math.min(BLOCK, used[buffer]! - block * BLOCK))
             if (isZero(data)) continue
             count++
-            yield sealChunk(buffer, block, data, room)
+            yield sealChunk(buffer, block, data, chunkBuffer)
           }
         yield sealChunk(LAST, count, new Uint8Array(0))
       } finally {
@@ -169,33 +168,42 @@ function isZero(bytes: Uint8Array): boolean {
   return true
 }
 
-/** Checks a chunk; throws SnapshotDamaged. */
+/** Verifies and decodes a chunk. Throws SnapshotDamaged. */
 export function openChunk(bytes: Uint8Array): { buffer: number; block: number; data: Uint8Array } {
   const aligned = (bytes.byteOffset & 3) === 0 ? bytes : Uint8Array.from(bytes)
   if (aligned.length < HEADER)
     throw new SnapshotDamaged(`snapshot chunk of ${bytes.length} bytes is too short`)
   const w = new Int32Array(aligned.buffer, aligned.byteOffset, 5)
-  const [magic, buffer, block, length, sum] = w as unknown as [number, number, number, number, number]
+  const [magic, buffer, block, length, expectedChecksum] = w as unknown as [
+    number,
+    number,
+    number,
+    number,
+    number,
+  ]
   if (magic !== MAGIC) throw new SnapshotDamaged('not a snapshot chunk')
   if (length > aligned.length - HEADER)
     throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} is cut short`)
   const data = aligned.subarray(HEADER, HEADER + length)
-  if ((checksum(data) ^ Math.imul(buffer + 1, 0x27d4eb2f) ^ Math.imul(block + 1, 0x165667b1)) !== sum)
+  if (
+    (checksum(data) ^ Math.imul(buffer + 1, 0x27d4eb2f) ^ Math.imul(block + 1, 0x165667b1)) !==
+    expectedChecksum
+  )
     throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} has a wrong checksum`)
   return { buffer, block, data }
 }
 
-/** Is it a chunk of what waits? */
+/** True if the chunk holds a staged restore chunk. */
 export const isStaged = (chunk: Uint8Array): boolean => chunk[4] === STAGED && chunk[5] === 0
 
-/** The capacity a snapshot needs, from its first chunk. */
+/** Returns the table limits from a snapshot's first chunk. */
 export function snapshotLimits(first: Uint8Array): Limits {
   const { buffer, data } = openChunk(first)
   if (buffer !== FIRST) throw new SnapshotDamaged('a snapshot begins with its manifest')
   return (JSON.parse(new TextDecoder().decode(data)) as Manifest).limits
 }
 
-/** Takes chunks in order and replaces the whole table. */
+/** Replaces the whole table with snapshot chunks, which must be added in order. */
 export class Restorer {
   private readonly store: Store
   private count = 0
@@ -229,23 +237,25 @@ export class Restorer {
     this.count++
   }
 
-  /** The level last: whoever sees it reads the secret of the tables (hashing.ts). */
+  /**
+   * Writes the cluster version last, because readers load the hash key as soon as they see it (hashing.ts).
+   */
   private restoreControl(data: Uint8Array): void {
     const words = new Int32Array(Uint8Array.from(data).buffer)
-    const level = words[C_LEVEL]!
-    words[C_LEVEL] = 0
+    const level = words[C_CLUSTER_VERSION]!
+    words[C_CLUSTER_VERSION] = 0
     this.store.control.set(words)
-    Atomics.store(this.store.control, C_LEVEL, level)
+    Atomics.store(this.store.control, C_CLUSTER_VERSION, level)
   }
 
   private begin(manifest: Manifest): void {
-    const mine = this.store.buffers.limits
+    const localLimits = this.store.buffers.limits
     for (const [name, value] of Object.entries(manifest.limits))
-      if (mine[name as keyof Limits] !== value)
+      if (localLimits[name as keyof Limits] !== value)
         throw new SnapshotDamaged(
-          `snapshot needs ${name} = ${value}, this replica has ${mine[name as keyof Limits]}`,
+          `snapshot needs ${name} = ${value}, this replica has ${localLimits[name as keyof Limits]}`,
         )
-    // Zeros already, and they would take memory again.
+    // The outgrown part of the index is already zero, and writing it would make it resident again.
     const outgrown = outgrownIndex(this.store).byteLength
     usedBytes(this.store).forEach((used, i) => {
       this.views[i]!.fill(
@@ -257,15 +267,15 @@ export class Restorer {
     this.manifest = manifest
   }
 
-  /** Throws if the last chunk has not come. */
+  /** Completes the restore. Throws if the last chunk is missing or the cluster version is unsupported. */
   finish(): void {
     if (!this.done) throw new SnapshotDamaged(`snapshot ends after ${this.count} chunks`)
-    if (this.store.level > LEVEL) throw new LevelUnknown(this.store.level)
+    if (this.store.level > MAX_CLUSTER_VERSION) throw new LevelUnknown(this.store.level)
     this.store.hashing.refresh()
   }
 }
 
-/** One number for all the table's bytes: equal on members that have applied the same entries. */
+/** Returns a hash of the whole table. It is equal on members that have applied the same entries. */
 export function digest(store: Store): number {
   let h = 0
   usedBytes(store).forEach((used, i) => {

@@ -1,6 +1,5 @@
-// A thread's view of the swarm table: typed arrays over the shared buffers, and finding a torrent.
-// What little is written here (counters, extension records) only table.ts and twins.ts ask for, on the
-// replica thread.
+// One thread's view of the swarm table: typed arrays over the shared buffers, and torrent lookup. The few
+// methods that write (counters, extension records) may be called only on the replica thread.
 
 import { CopyOnWrite } from './cow.ts'
 import { Directory } from './directory.ts'
@@ -25,7 +24,7 @@ const {
   C_INDEX_LEVEL,
   C_INDEX_OLD,
   C_INDEX_SEQUENCE,
-  C_LEVEL,
+  C_CLUSTER_VERSION: C_LEVEL,
   C_PUBLICATION_TOP,
   C_TIME,
   C_TORRENTS,
@@ -36,8 +35,8 @@ const {
   E_FREE,
   E_LEECHERS,
   E_SEEDERS,
-  E_TWIN_LEECHERS,
-  E_TWIN_SEEDERS,
+  E_DUAL_STACK_LEECHERS: E_TWIN_LEECHERS,
+  E_DUAL_STACK_SEEDERS: E_TWIN_SEEDERS,
   E_WEB_LEECHERS,
   E_WEB_SEEDERS,
   PAGE,
@@ -50,7 +49,7 @@ const {
   T_STATE,
 } = layout
 
-/** Order of the buffers for snapshots and copy on write; only ever added to at the end. */
+/** Order of the buffers in snapshots and for copy-on-write. New names must be appended. */
 export const BUFFER_NAMES = [
   'control',
   'index',
@@ -73,7 +72,7 @@ export const BUFFER_NAMES = [
 ] as const
 export const bufferNumber = (name: (typeof BUFFER_NAMES)[number]): number => BUFFER_NAMES.indexOf(name)
 
-/** Share of a table's room. */
+/** Fraction of the capacity above which the table is nearly full. */
 const NEARLY_FULL = 0.95
 const E_BUFFER = bufferNumber('extensions')
 const COUNTER_WORDS = Object.fromEntries(COUNTERS.map((name, i) => [name, counterWord(i)])) as {
@@ -81,8 +80,8 @@ const COUNTER_WORDS = Object.fromEntries(COUNTERS.map((name, i) => [name, counte
 }
 
 /**
- * Most index slots looked at before a look-up gives up (it then counts as a miss, which is safe: apply looks
- * again).
+ * Maximum number of index slots probed by a lookup. Giving up counts as a miss, which is safe because the
+ * state machine looks again.
  */
 const MAX_PROBES = 1 << 16
 
@@ -102,7 +101,7 @@ export class Store {
   declare readonly peers4: Family
   declare readonly peers6: Family
   declare readonly tags: Family
-  /** After `torrent`: the swarm's sequence as it was before its info_hash was compared. */
+  /** Set by `torrent`: the swarm's sequence number, loaded before its info_hash was compared. */
   sequence = 0
 
   constructor(buffers: StoreBuffers) {
@@ -164,20 +163,20 @@ export class Store {
     this.tags = family(2, 4, 4, ['tags', 'pagesTags', null], limits.pagesTags)
   }
 
-  /** Index slot where a search for an info_hash begins, before masking. */
+  /** Returns the hash of an info_hash, which selects its first index slot after masking. */
   hashOf(words: Int32Array, at: number): number {
     return this.hashing.infoHash(words, at)
   }
 
   /**
-   * Word offset of the torrent record of the info_hash at words[at], or -1. `sequence` is set when found.
-   * `guess`: a record that is tried first (read-ahead.ts).
+   * Returns the word offset of the torrent with the info_hash at words[at], or -1. Sets `sequence` if it is
+   * found. `guess` is a record to try first (read-ahead.ts).
    */
   torrent(words: Int32Array, at: number, guess = -1): number {
     return guess >= 0 && this.isOf(guess, words, at) ? guess : this.search(words, at)
   }
 
-  /** The sequence number first: the record may become another torrent's at any time. */
+  /** Loads the sequence number first, because the record may be reused for another torrent at any time. */
   private isOf(k: number, words: Int32Array, at: number): boolean {
     const T = this.torrents
     this.sequence = Atomics.load(T, k + T_SEQUENCE)
@@ -210,17 +209,20 @@ export class Store {
     return -1
   }
 
-  /** Changes whenever an index slot may have moved: a miss counts only if this stayed the same and even. */
+  /** Seqlock sequence of the index. A lookup miss is conclusive only if this was even and did not change. */
   get indexSequence(): number {
     return Atomics.load(this.control, C_INDEX_SEQUENCE)
   }
 
-  /** Offset of a torrent's extension record, or -1. */
+  /** Returns the offset of a torrent's extension record, or -1 if it has none. */
   extension(k: number): number {
     return this.torrents[k + T_EXTENSION]! === 0 ? -1 : (this.torrents[k + T_EXTENSION]! - 1) * RECORD
   }
 
-  /** Replica thread: the extension record of a torrent, made if need be; -1 at capacity. */
+  /**
+   * Returns a torrent's extension record and creates it if needed. Returns -1 if none is free. Replica thread
+   * only.
+   */
   extend(k: number): number {
     const has = this.extension(k)
     if (has >= 0) return has
@@ -238,12 +240,12 @@ export class Store {
     return number * RECORD
   }
 
-  /** Replica thread: an extension record is about to change. */
+  /** Call before modifying an extension record. Replica thread only. */
   guardExtension(e: number): void {
     if (this.cow.active) this.cow.before(E_BUFFER, e * 4, (e + RECORD) * 4)
   }
 
-  /** Replica thread: something happened, as every member sees it. */
+  /** Increments a replicated event counter. Replica thread only. */
   count(name: Counter, by = 1): void {
     this.control[COUNTER_WORDS[name]]! += by
   }
@@ -251,29 +253,32 @@ export class Store {
   seeders(k: number): number {
     const e = this.extension(k)
     const n = this.torrents[k + T_SEEDERS + 1]! & 0x3ffffff
-    return e < 0 ? n : n + this.further(e, E_SEEDERS, E_WEB_SEEDERS, E_TWIN_SEEDERS)
+    return e < 0 ? n : n + this.extensionCount(e, E_SEEDERS, E_WEB_SEEDERS, E_TWIN_SEEDERS)
   }
 
   leechers(k: number): number {
     const e = this.extension(k)
     const n = this.torrents[k + T_LEECHERS + 1]! & 0x3ffffff
-    return e < 0 ? n : n + this.further(e, E_LEECHERS, E_WEB_LEECHERS, E_TWIN_LEECHERS)
+    return e < 0 ? n : n + this.extensionCount(e, E_LEECHERS, E_WEB_LEECHERS, E_TWIN_LEECHERS)
   }
 
   /**
-   * IPv6 peers and browsers, without who was counted by IPv4. Most torrents have none: kept out of their
-   * way.
+   * Returns the number of IPv6 and WebSocket peers, minus dual-stack peers already counted under IPv4. It is
+   * a separate method to keep the common IPv4-only path small.
    */
-  private further(e: number, six: number, web: number, twins: number): number {
+  private extensionCount(e: number, six: number, web: number, dualStack: number): number {
     const E = this.extensions
-    return (E[e + six + 1]! & 0x3ffffff) + (E[e + web + 1]! & 0x3ffffff) - E[e + twins]!
+    return (E[e + six + 1]! & 0x3ffffff) + (E[e + web + 1]! & 0x3ffffff) - E[e + dualStack]!
   }
 
   completed(k: number): number {
     return this.torrents[k + T_COMPLETED]!
   }
 
-  /** Replica thread: a swarm is about to be written, and no other one until that is over. */
+  /**
+   * Saves a swarm's counts for concurrent scrapes before it is modified. Only one swarm is modified at a
+   * time. Replica thread only.
+   */
   keepCounts(k: number): void {
     const { before } = this
     before[B_SEEDERS] = this.seeders(k)
@@ -297,12 +302,12 @@ export class Store {
     return this.control[C_TORRENTS]!
   }
 
-  /** Peers stored, browsers among them; twins count twice here. */
+  /** Number of stored peers, including WebSocket peers. A dual-stack client counts twice. */
   get peerCount(): number {
     return this.peers4.inUse + this.peers6.inUse
   }
 
-  /** Browsers among them. */
+  /** Number of stored WebSocket peers. */
   get webPeerCount(): number {
     return this.control[C_WEB_PEERS]!
   }
@@ -311,15 +316,15 @@ export class Store {
     return this.control[COUNTER_WORDS[name]]! >>> 0
   }
 
-  /** The behaviour level of the cluster (level.ts); 0 before its birth. */
+  /** The cluster version (level.ts), or 0 before bootstrap. */
   get level(): number {
     return this.control[C_LEVEL]!
   }
 
-  /** No room for new torrents, or hardly any. */
+  /** True if there is little or no space for more torrents or peers. */
   get nearlyFull(): boolean {
     const { torrents, pages4, pages6 } = this.buffers.limits
-    const full = (used: number, room: number): boolean => used > room * NEARLY_FULL
+    const full = (used: number, capacity: number): boolean => used > capacity * NEARLY_FULL
     if (full(this.control[C_TORRENTS]!, torrents)) return true
     return full(this.peers4.inUse, pages4 * PAGE) || full(this.peers6.inUse, pages6 * PAGE)
   }
@@ -328,7 +333,7 @@ export class Store {
     return Object.fromEntries(COUNTERS.map((name) => [name, this.counter(name)])) as Record<Counter, number>
   }
 
-  /** Bytes in use by what is stored, without what was only reserved. */
+  /** Approximate memory used by stored data, in bytes, excluding capacity that is only reserved. */
   get bytesInUse(): number {
     const unit = this.buffers.limits.details ? 48 : 0
     return (
@@ -348,7 +353,10 @@ export class Store {
   }
 }
 
-/** Takes the lock of a swarm where reads are not ordered: even to odd, against readers that do the same. */
+/**
+ * Spins until it changes the sequence number from even to odd. On weakly ordered CPUs, readers and the writer
+ * lock a swarm this way.
+ */
 export function lock(words: Int32Array, at: number): void {
   for (;;) {
     const s = Atomics.load(words, at)

@@ -1,5 +1,5 @@
-// The swarm table against its slow twin: random changes, growth to directories and back, twins, moves,
-// expiry, snapshots in the middle, equal bytes.
+// Compares the swarm table with the reference model under random changes. Covers growth into directories and
+// back, dual-stack peers, moves, expiry, concurrent snapshots and determinism.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,7 +7,7 @@ import { Random } from '@skep/testing/random.ts'
 import { Announcer } from './announce.ts'
 import { Apply } from './apply.ts'
 import { COMPLETED, IPV6, LEAVE, PUT, SEEDER } from './change.ts'
-import { BatchWriter, batchEntry, birthEntry } from './entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
 import { allocate, BUCKET_MS, type Limits, limitsFor } from './layout.ts'
 import { Model } from './model.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
@@ -16,11 +16,11 @@ import { Store } from './store.ts'
 
 const LIMITS: Limits = limitsFor(64 << 20, false)
 
-function world(limits: Limits = LIMITS, ordered = true, level = 1) {
+function setUp(limits: Limits = LIMITS, ordered = true, level = 1) {
   const store = new Store(allocate(limits, ordered))
   const apply = new Apply(store, { part: () => {}, batch: () => {} })
   apply.apply(
-    birthEntry({
+    bootstrapEntry({
       clusterId: '0123456789abcdef0123456789abcdef',
       hashSeed: 12345,
       idKey: [1, 2],
@@ -48,22 +48,25 @@ class Driver {
   readonly words = new Int32Array(RING * 4096)
   number = 0
   timeMs = 0
-  entry(changes: readonly Change[], touches: readonly number[] = []): Uint8Array {
+  entry(changes: readonly Change[], refreshes: readonly number[] = []): Uint8Array {
     changes.forEach((c, i) => {
       record(c, this.words, i * RING)
     })
     this.writer.begin(2 ** 40 + 5, 1, ++this.number)
     const ring = { words: this.words, at: (n: number) => n * RING }
     assert.equal(this.writer.addChanges(0, ring, 0, changes.length), changes.length)
-    if (touches.length > 0) this.writer.addTouches(0, Int32Array.from(touches), touches.length)
+    if (refreshes.length > 0) this.writer.addTouches(0, Int32Array.from(refreshes), refreshes.length)
     return batchEntry(this.timeMs, [this.writer.bytes()])
   }
 }
 
 const name = (c: Change): string => `${c.flags & IPV6 ? 6 : 4}:${c.address.join('.')}:${c.port}`
 
-/** Nearly every address has one port; where another one is drawn, a client may have changed its own. */
-function draw(r: Random, o: { hashes: number; addresses: number; tags: number; v6: number }): Change {
+/**
+ * Returns a random change. Most addresses use one fixed port, and the occasional other port simulates a port
+ * change.
+ */
+function randomChange(r: Random, o: { hashes: number; addresses: number; tags: number; v6: number }): Change {
   const v6 = r.chance(o.v6)
   const n = 1 + r.below(o.addresses)
   return {
@@ -76,7 +79,7 @@ function draw(r: Random, o: { hashes: number; addresses: number; tags: number; v
   }
 }
 
-function look(w: ReturnType<typeof world>, hash: number, seeder: boolean) {
+function readSwarm(w: ReturnType<typeof setUp>, hash: number, seeder: boolean) {
   const words = new Int32Array(RING)
   record({ kind: PUT, flags: seeder ? SEEDER : 0, port: 9999, address: [0x09090909], hash, tag: 0 }, words, 0)
   const out = new Uint16Array(200_000)
@@ -99,21 +102,23 @@ function look(w: ReturnType<typeof world>, hash: number, seeder: boolean) {
   }
 }
 
-function agree(w: ReturnType<typeof world>, model: Model, hashes: number, seed: number): void {
+function assertMatchesModel(w: ReturnType<typeof setUp>, model: Model, hashes: number, seed: number): void {
   for (let hash = 0; hash < hashes; hash++) {
-    const real = look(w, hash, false)
+    const real = readSwarm(w, hash, false)
     const swarm = model.swarms.get(String(hash))
-    const wished = new Set(swarm?.peers.keys() ?? [])
-    assert.deepEqual(real.peers, wished, `seed ${seed} hash ${hash}`)
-    assert.equal(real.count, wished.size, `seed ${seed}: no peer twice`)
+    const expected = new Set(swarm?.peers.keys() ?? [])
+    assert.deepEqual(real.peers, expected, `seed ${seed} hash ${hash}`)
+    assert.equal(real.count, expected.size, `seed ${seed}: no peer twice`)
     const counts = model.counts(String(hash))
     assert.deepEqual(
       { seeders: real.seeders, leechers: real.leechers },
       { seeders: counts.seeders, leechers: counts.leechers },
       `seed ${seed} hash ${hash}`,
     )
-    // An empty torrent without downloads is forgotten, and its count with it: only then may the two differ.
-    if (wished.size > 0) assert.equal(real.completed, counts.completed, `seed ${seed} hash ${hash} completed`)
+    // The table drops an empty torrent without downloads, so compare completed counts only for non-empty
+    // swarms.
+    if (expected.size > 0)
+      assert.equal(real.completed, counts.completed, `seed ${seed} hash ${hash} completed`)
   }
 }
 
@@ -123,12 +128,12 @@ function churn(
   o: { hashes: number; addresses: number; tags: number; v6: number; rounds: number },
 ) {
   const r = new Random(seed)
-  const w = world(LIMITS, true, level)
+  const w = setUp(LIMITS, true, level)
   const model = new Model()
   model.level = level
   const driver = new Driver()
   for (let round = 0; round < o.rounds; round++) {
-    const changes = Array.from({ length: 200 }, () => draw(r, o))
+    const changes = Array.from({ length: 200 }, () => randomChange(r, o))
     const shrink = round > o.rounds * 0.7
     if (shrink) for (const c of changes) if (r.chance(0.8)) c.kind = LEAVE
     w.apply.apply(driver.entry(changes))
@@ -148,23 +153,23 @@ function churn(
       const swarm = model.swarms.get(hash)
       if (swarm !== undefined && swarm.peers.size === 0 && swarm.completed === 0) model.swarms.delete(hash)
     }
-    if (round % 5 === 4) agree(w, model, o.hashes, seed)
+    if (round % 5 === 4) assertMatchesModel(w, model, o.hashes, seed)
   }
   return w
 }
 
-test('many small swarms hold exactly the peers that joined and did not leave', () => {
+test('small swarms hold exactly the peers that joined and did not leave', () => {
   for (let seed = 1; seed <= 16; seed++)
     churn(seed, 1 + (seed % 2), { hashes: 40, addresses: 60, tags: 50, v6: 0.3, rounds: 20 })
 })
 
-test('big swarms grow into directories and shrink back, with twins and moves counted right', () => {
+test('large swarms grow into directories and shrink back, with correct dual-stack and move counts', () => {
   for (let seed = 1; seed <= 6; seed++)
     churn(seed, 1 + (seed % 2), { hashes: 2, addresses: 3000, tags: 1500, v6: 0.4, rounds: 60 })
 })
 
-test('all pages come back when everybody has left', () => {
-  const w = world()
+test('frees all pages when all peers have left', () => {
+  const w = setUp()
   const driver = new Driver()
   const joins = Array.from({ length: 4000 }, (_, i) => ({
     kind: PUT,
@@ -186,8 +191,8 @@ test('all pages come back when everybody has left', () => {
   assert.equal(w.store.peers4.pages.top, before, 'the same pages serve again')
 })
 
-test('a peer that never says goodbye is gone after two of the largest intervals, a touched one is not', () => {
-  const w = world()
+test('expires a peer after twice the maximum interval unless it refreshes', () => {
+  const w = setUp()
   const driver = new Driver()
   const join = (n: number): Change => ({
     kind: PUT,
@@ -204,12 +209,12 @@ test('a peer that never says goodbye is gone after two of the largest intervals,
   for (let s = 0; s <= 3600 + 60; s += 2) {
     driver.timeMs = s * 1000
     const out = new Uint16Array(600)
-    const touches: number[] = []
+    const refreshes: number[] = []
     if (w.announcer.announce(words, 0, 50, 1, out, 0) === 1) {
-      touches.push(w.announcer.touch)
+      refreshes.push(w.announcer.touch)
       touched++
     }
-    w.apply.apply(driver.entry([], touches))
+    w.apply.apply(driver.entry([], refreshes))
   }
   assert.ok(touched > 200, `touched once a bucket of ${BUCKET_MS} ms: ${touched}`)
   assert.equal(w.store.peerCount, 1)
@@ -217,30 +222,30 @@ test('a peer that never says goodbye is gone after two of the largest intervals,
   assert.equal(w.store.counter('stale_touches'), 0)
 })
 
-test('a snapshot taken while changes go on restores to the bytes of its moment', () => {
+test('a snapshot taken during concurrent changes restores the state at its start', () => {
   for (const [seed, hashes, addresses] of [
     [99, 30, 2000],
     [100, 4000, 40],
     [101, 300, 5],
   ] as const) {
     const r = new Random(seed)
-    const w = world()
+    const w = setUp()
     const driver = new Driver()
     const o = { hashes, addresses, tags: 800, v6: 0.3 }
     for (let turn = 0; turn < 6; turn++) {
       for (let i = 0; i < 30; i++) {
         driver.timeMs += 900
-        w.apply.apply(driver.entry(Array.from({ length: 300 }, () => draw(r, o))))
+        w.apply.apply(driver.entry(Array.from({ length: 300 }, () => randomChange(r, o))))
       }
       const then = digest(w.store)
       const chunks: Uint8Array[] = []
       for (const c of takeSnapshot(w.store).chunks()) {
         chunks.push(c.slice())
         driver.timeMs += 900
-        w.apply.apply(driver.entry(Array.from({ length: 100 }, () => draw(r, o))))
+        w.apply.apply(driver.entry(Array.from({ length: 100 }, () => randomChange(r, o))))
       }
       assert.notEqual(digest(w.store), then)
-      const other = world()
+      const other = setUp()
       const restorer = new Restorer(other.store)
       for (const c of chunks) restorer.add(c)
       restorer.finish()
@@ -249,16 +254,18 @@ test('a snapshot taken while changes go on restores to the bytes of its moment',
   }
 })
 
-test('a damaged, cut or reordered snapshot is refused', () => {
-  const w = world()
+test('rejects a snapshot with corrupted or missing chunks', () => {
+  const w = setUp()
   const driver = new Driver()
   const r = new Random(3)
   w.apply.apply(
-    driver.entry(Array.from({ length: 300 }, () => draw(r, { hashes: 9, addresses: 90, tags: 9, v6: 0.1 }))),
+    driver.entry(
+      Array.from({ length: 300 }, () => randomChange(r, { hashes: 9, addresses: 90, tags: 9, v6: 0.1 })),
+    ),
   )
   const chunks = Array.from(takeSnapshot(w.store).chunks(), (c) => c.slice())
   const restore = (list: Uint8Array[]) => {
-    const restorer = new Restorer(world().store)
+    const restorer = new Restorer(setUp().store)
     for (const c of list) restorer.add(c)
     restorer.finish()
   }
@@ -266,7 +273,7 @@ test('a damaged, cut or reordered snapshot is refused', () => {
   for (let i = 0; i < 60; i++) {
     const at = r.below(chunks.length)
     const bad = chunks[at]!.slice()
-    const bit = r.below(bad.length - 3) // the last bytes of a chunk may be padding
+    const bit = r.below(bad.length - 3) // the last bytes may be padding
     bad[bit]! ^= 1 << r.below(8)
     assert.throws(() => restore(chunks.with(at, bad)), /snapshot/, `chunk ${at} byte ${bit}`)
   }
@@ -275,26 +282,28 @@ test('a damaged, cut or reordered snapshot is refused', () => {
   assert.throws(() => restore([...chunks.slice(0, 2), ...chunks.slice(3)]), /instead of/)
 })
 
-test('replaying the same entries gives the same bytes, also where readers lock', () => {
+test('replaying the same entries gives the same bytes, also when readers lock', () => {
   const make = (ordered: boolean) => {
     const r = new Random(5)
-    const w = world(LIMITS, ordered)
+    const w = setUp(LIMITS, ordered)
     const driver = new Driver()
     for (let i = 0; i < 20; i++)
       w.apply.apply(
         driver.entry(
-          Array.from({ length: 200 }, () => draw(r, { hashes: 5, addresses: 500, tags: 99, v6: 0.2 })),
+          Array.from({ length: 200 }, () =>
+            randomChange(r, { hashes: 5, addresses: 500, tags: 99, v6: 0.2 }),
+          ),
         ),
       )
-    look(w, 1, true)
+    readSwarm(w, 1, true)
     return digest(w.store)
   }
   assert.equal(make(true), make(true))
   assert.equal(make(true), make(false))
 })
 
-test('at capacity known peers are served and kept, new ones are answered but not stored', () => {
-  const w = world({ ...LIMITS, pages4: 3 })
+test('a full table keeps and serves known peers and does not store new ones', () => {
+  const w = setUp({ ...LIMITS, pages4: 3 })
   const driver = new Driver()
   const joins = Array.from({ length: 400 }, (_, i) => ({
     kind: PUT,
@@ -308,18 +317,18 @@ test('at capacity known peers are served and kept, new ones are answered but not
   const stored = w.store.peerCount
   assert.ok(stored >= 64 && stored < 400, `${stored}`)
   assert.equal(w.store.counter('peers_refused_full'), 400 - stored)
-  const first = look(w, 0, false)
+  const first = readSwarm(w, 0, false)
   assert.equal(first.count, stored)
   w.apply.apply(driver.entry(joins.slice(0, 10).map((c) => ({ ...c, flags: SEEDER | COMPLETED }))))
   assert.equal(w.store.peerCount, stored, 'nobody is lost by changing at capacity')
-  const few = world({ ...LIMITS, torrents: 4 })
+  const few = setUp({ ...LIMITS, torrents: 4 })
   few.apply.apply(new Driver().entry(Array.from({ length: 10 }, (_, i) => ({ ...joins[0]!, hash: i + 1 }))))
   assert.equal(few.store.counter('torrents_refused_full'), 6)
   assert.equal(few.store.torrentCount, 4)
 })
 
-test('a seeder gets leechers first, a leecher gets both, and nobody gets itself', () => {
-  const w = world()
+test('a seeder gets leechers first, a leecher gets both, and no peer gets itself', () => {
+  const w = setUp()
   const driver = new Driver()
   const joins = Array.from({ length: 300 }, (_, i) => ({
     kind: PUT,
@@ -332,7 +341,7 @@ test('a seeder gets leechers first, a leecher gets both, and nobody gets itself'
   w.apply.apply(driver.entry(joins))
   const words = new Int32Array(RING)
   const out = new Uint16Array(4000)
-  const ask = (c: Change, want: number) => {
+  const announce = (c: Change, want: number) => {
     record(c, words, 0)
     const what = w.announcer.announce(words, 0, want, 1, out, 0)
     const ports = Array.from({ length: w.announcer.count4 }, (_, i) => out[i * 3 + 2]!)
@@ -344,11 +353,11 @@ test('a seeder gets leechers first, a leecher gets both, and nobody gets itself'
   }
   const leecherSeen = new Set<number>()
   for (let i = 0; i < 200; i++) {
-    const s = ask(joins[5]!, 40)
+    const s = announce(joins[5]!, 40)
     assert.equal(s.what, 0)
     assert.equal(s.self, false)
     assert.deepEqual(s.ports, Array(40).fill(2), 'leechers first')
-    const l = ask(joins[299]!, 40)
+    const l = announce(joins[299]!, 40)
     assert.equal(l.self, false)
     assert.equal(l.ports.length, 40)
     const seeders = l.ports.filter((p) => p === 1).length
@@ -356,7 +365,7 @@ test('a seeder gets leechers first, a leecher gets both, and nobody gets itself'
     for (let j = 0; j < 40; j++) leecherSeen.add(out[j * 3 + 1]! * 65536 + out[j * 3]!)
   }
   assert.ok(leecherSeen.size > 250, `random windows reach everybody: ${leecherSeen.size} of 299`)
-  const all = ask(joins[5]!, 100)
+  const all = announce(joins[5]!, 100)
   assert.equal(all.ports.filter((p) => p === 2).length, 60, 'all leechers, then seeders')
   assert.equal(all.ports.length, 100)
 })

@@ -1,23 +1,23 @@
-// The write side of the swarm table: put, leave, touch. Only `apply` calls it, on the replica thread,
-// so it is deterministic: same calls, same bytes. Every write to a swarm lies between two steps of its
-// sequence number. Refuses: time, chance, and deciding what a request means (announce.ts does that before the
-// log).
+// Write side of the swarm table: stores, removes and refreshes peers. Only the state machine calls it, on the
+// replica thread. It uses no clock and no randomness, so the same calls produce the same bytes. Every
+// modification of a swarm happens under that swarm's seqlock. announce.ts classifies requests before they are
+// logged.
 
 import { allowed } from './access.ts'
 import { Accounting } from './accounting.ts'
 import { tagIn } from './accounts.ts'
 import { addressClass4, addressClass6, PUBLIC } from './address.ts'
 import * as change from './change.ts'
-import { TICKETS_OFF, ticketMode } from './credentials.ts'
+import { PASSKEYS_OFF, passkeyMode } from './credentials.ts'
 import { type Family, sizeOf } from './family.ts'
-import { homeOf, openHome } from './homes.ts'
+import { openSocketOwner, socketOwnerBit } from './homes.ts'
 import * as layout from './layout.ts'
 import { freePublication, isByToken, mayPublish, writePublication } from './publications.ts'
 import { bufferNumber, lock, type Store } from './store.ts'
 import { insertIndex, removeIndex } from './torrent-index.ts'
-import { TOUCH_IPV6, touchedUnit, touchOf } from './touches.ts'
+import { REFRESH_IPV6, refreshedUnit, refreshWordOf } from './touches.ts'
 import { type Found, findTagged, forgetTag, rememberTag, tagOf } from './twins.ts'
-import { clearWeb, hasWeb, leavesFor, putWeb, removeWeb } from './web-peers.ts'
+import { clearWeb, hasWeb, putWeb, releaseOwner, removeWeb } from './web-peers.ts'
 
 const { COMPLETED, DETAIL_WORDS, DETAILS, IPV6, SEEDER, WEB } = change
 const {
@@ -44,12 +44,13 @@ const {
   T_STATE,
 } = layout
 
-/** An empty torrent that is published or has completed downloads is remembered this long, milliseconds. */
-const EMPTY_KEPT_MS = 86_400_000
+/** How long an empty torrent is kept if it is published or has completed downloads, in milliseconds. */
+const EMPTY_TORRENT_TTL_MS = 86_400_000
 
 /**
- * From this level on a client that keeps its address and changes its port has moved, as one that keeps its
- * port and changes its address; and a moved client's goodbye from its new place ends it.
+ * From this cluster version on, a client that keeps its address and changes its port counts as moved, like
+ * one that keeps its port and changes its address. A `stopped` from a moved client's new endpoint then
+ * removes it.
  */
 const MOVES_BY_ADDRESS = 2
 
@@ -57,7 +58,7 @@ const T_BUFFER = bufferNumber('torrents')
 
 export class Table {
   declare readonly store: Store
-  /** Whose batch is being applied: where its browsers are. */
+  /** The member incarnation whose batch is being applied. It owns the batch's WebSocket peers. */
   member = 0
   incarnation = 0
   declare readonly accounting: Accounting
@@ -68,8 +69,8 @@ export class Table {
   }
 
   /**
-   * A peer is here: `words[at..]` is a logged record (change.ts). Nothing happens if it may not be stored.
-   * `guess`: as `Store.torrent` takes it.
+   * Stores or updates the peer of the logged record at words[at..] (change.ts). Does nothing if it may not be
+   * stored. `guess` is a hint for `Store.torrent`.
    */
   put(words: Int32Array, at: number, guess = -1): void {
     const s = this.store
@@ -80,8 +81,8 @@ export class Table {
       return
     }
     let k = s.torrent(words, hash, guess)
-    const tickets = ticketMode(s) !== TICKETS_OFF
-    if (tickets && !this.accounting.admits(words, at, hash)) {
+    const passkeysEnabled = passkeyMode(s) !== PASSKEYS_OFF
+    if (passkeysEnabled && !this.accounting.admits(words, at, hash)) {
       s.count('peers_refused_by_ticket')
       return
     }
@@ -94,14 +95,14 @@ export class Table {
     if (!this.putPeer(k, words, at, hash)) {
       this.store.count('peers_refused_full')
       if (this.isEmpty(k)) this.noteEmpty(k)
-    } else if (tickets) this.accounting.count(words, at, hash, false)
+    } else if (passkeysEnabled) this.accounting.count(words, at, hash, false)
     this.leaveSection(k)
     this.dropIfUnused(k)
   }
 
   /**
-   * A torrent is published: `words[at..]` is a record of publications.ts. What stands stays, unless a token
-   * speaks.
+   * Applies the publication record at words[at..] (publications.ts). An existing publication is replaced only
+   * by a token holder.
    */
   publish(words: Int32Array, at: number): void {
     const s = this.store
@@ -130,7 +131,7 @@ export class Table {
     const s = this.store
     if ((words[at]! & WEB) !== 0) {
       this.readKey(words, at)
-      return putWeb(s, k, words, at, openHome(s, this.member, this.incarnation))
+      return putWeb(s, k, words, at, openSocketOwner(s, this.member, this.incarnation))
     }
     const v6 = (words[at]! & IPV6) !== 0
     const base = v6 ? s.extend(k) : k
@@ -153,19 +154,19 @@ export class Table {
     let wasSeeder = known && here === seeder
     if (known) forgetTag(this.store, k, v6, oldTag, wasSeeder, family.hashOf(old))
     if (tag !== 0 && oldTag !== tag) {
-      const alike = findTagged(s, k, v6, tag)
-      if (alike !== null && !this.hasMoved(family, alike.unit)) {
-        // Two clients whose tags are equal by chance: both stay, and one of them is nobody's twin.
+      const sameTag = findTagged(s, k, v6, tag)
+      if (sameTag !== null && !this.hasMoved(family, sameTag.unit)) {
+        // Two clients have the same tag by chance. Keep both, and store this one without a tag.
         tag = 0
         this.store.count('tag_clashes')
-      } else if (alike !== null) {
-        this.takeMoved(k, v6, family, tag, alike)
-        if (!known) wasSeeder = alike.seeder
+      } else if (sameTag !== null) {
+        this.takeMoved(k, v6, family, tag, sameTag)
+        if (!known) wasSeeder = sameTag.seeder
         known = true
       }
     }
     if (here)
-      unit = family.find(set, target) // taking a moved peer away may have shifted it
+      unit = family.find(set, target) // removing the moved peer may have shifted it
     else {
       unit = family.insert(set, target)
       if (unit < 0) {
@@ -176,15 +177,16 @@ export class Table {
       this.notePrivate(k, words, at)
     }
     this.writeUnit(family, unit, tag, words, at, hash)
-    const twinSeeds = rememberTag(this.store, k, v6, tag, seeder, family.hashOf(unit))
-    this.countDownload(k, seeder, wasSeeder, known, (words[at]! & COMPLETED) !== 0, twinSeeds)
+    const otherFamilySeeds = rememberTag(this.store, k, v6, tag, seeder, family.hashOf(unit))
+    this.countDownload(k, seeder, wasSeeder, known, (words[at]! & COMPLETED) !== 0, otherFamilySeeds)
     if (!known) this.store.count('joins')
     s.torrents[k + T_EMPTY_SINCE] = 0
     return true
   }
 
   /**
-   * BEP 48 `downloaded`: a stored peer that stops being incomplete, or an unknown one that says `completed`.
+   * Updates the `downloaded` count (BEP 48) when a stored leecher becomes a seeder, or an unknown seeder
+   * announces `completed`.
    */
   private countDownload(
     k: number,
@@ -192,19 +194,22 @@ export class Table {
     wasSeeder: boolean,
     known: boolean,
     event: boolean,
-    twinSeeds: boolean,
+    otherFamilySeeds: boolean,
   ): void {
-    if (!seeder || wasSeeder || twinSeeds || (!known && !event)) return
+    if (!seeder || wasSeeder || otherFamilySeeds || (!known && !event)) return
     this.store.torrents[k + T_COMPLETED]!++
     this.store.count('completions')
   }
 
-  /** Is the client of the family's key the one with the same tag in `unit`? (Replicated: by the level.) */
+  /**
+   * True if the peer in `unit`, which has the same tag, is the client in `family.key` at its old endpoint.
+   * The rule depends on the cluster version.
+   */
   private hasMoved(family: Family, unit: number): boolean {
     return samePort(family, unit) || (this.store.level >= MOVES_BY_ADDRESS && sameAddress(family, unit))
   }
 
-  /** The client with this tag has moved to where the family's key says: its old place is forgotten. */
+  /** Removes the old entry of a client that has moved to the endpoint in `family.key`. */
   private takeMoved(k: number, v6: boolean, family: Family, tag: number, from: Found): void {
     forgetTag(this.store, k, v6, tag, from.seeder, family.hashOf(from.unit))
     const set = v6 ? this.store.extensions : this.store.torrents
@@ -232,12 +237,12 @@ export class Table {
     for (let i = 0; i < DETAIL_WORDS; i++) family.details[unit * 12 + i] = has ? words[hash + 6 + i]! : 0
   }
 
-  /** Event `stopped`. */
+  /** Removes the peer of a record with event `stopped`. */
   leave(words: Int32Array, at: number): void {
     const s = this.store
     const v6 = (words[at]! & IPV6) !== 0
     const hash = at + (v6 ? 5 : 2)
-    if (ticketMode(s) !== TICKETS_OFF) this.accounting.count(words, at, hash, true)
+    if (passkeyMode(s) !== PASSKEYS_OFF) this.accounting.count(words, at, hash, true)
     const k = s.torrent(words, hash)
     if (k < 0) return
     const base = v6 ? s.extension(k) : k
@@ -262,7 +267,7 @@ export class Table {
 
   private leaveWeb(k: number, e: number, words: Int32Array, at: number): void {
     const s = this.store
-    const gone = leavesFor(s, e, words, at, homeOf(s, this.member, this.incarnation))
+    const gone = releaseOwner(s, e, words, at, socketOwnerBit(s, this.member, this.incarnation))
     if (gone === null) return
     this.enter(k)
     removeWeb(s, e, gone.seeder, gone.unit)
@@ -279,13 +284,17 @@ export class Table {
     this.store.count('leaves')
   }
 
-  /** A client that has moved and says goodbye before it has announced from its new place. */
+  /** Removes a client that moved and sent `stopped` before any other announce from its new endpoint. */
   private leaveMoved(k: number, v6: boolean, family: Family, tag: number): void {
-    const alike = tag === 0 ? null : findTagged(this.store, k, v6, tag)
-    if (alike !== null && this.hasMoved(family, alike.unit)) this.leaveFrom(k, v6, alike.seeder, alike.unit)
+    const sameTag = tag === 0 ? null : findTagged(this.store, k, v6, tag)
+    if (sameTag !== null && this.hasMoved(family, sameTag.unit))
+      this.leaveFrom(k, v6, sameTag.seeder, sameTag.unit)
   }
 
-  /** Whoever has this tag leaves the torrent, by IPv4 and IPv6. (Browsers go with their sockets.) */
+  /**
+   * Evicts the IPv4 and IPv6 peers with this tag from the torrent. WebSocket peers are removed when their
+   * sockets close.
+   */
   turnOut(infoHash: Int32Array, tag: number): void {
     const k = this.store.torrent(infoHash, 0)
     if (k < 0) return
@@ -297,13 +306,13 @@ export class Table {
   }
 
   /**
-   * "Still here": a word of `touchOf`. A stale one is dropped; the peer's next announce repairs that, since a
-   * peer lives for at least two.
+   * Applies a refresh word (touches.ts). A stale one is dropped. The peer's next announce makes up for it,
+   * because a peer lives for at least two intervals.
    */
   touch(word: number): void {
-    const family = (word & TOUCH_IPV6) !== 0 ? this.store.peers6 : this.store.peers4
-    const unit = touchedUnit(family, word)
-    if (unit >= family.pages.top * 64 || touchOf(family, unit) !== word) {
+    const family = (word & REFRESH_IPV6) !== 0 ? this.store.peers6 : this.store.peers4
+    const unit = refreshedUnit(family, word)
+    if (unit >= family.pages.top * 64 || refreshWordOf(family, unit) !== word) {
       this.store.count('stale_touches')
       return
     }
@@ -312,7 +321,7 @@ export class Table {
     this.store.count('touches')
   }
 
-  /** Inside a section. */
+  /** Removes a peer. The caller must hold the swarm's seqlock. */
   removePeer(k: number, v6: boolean, seeder: boolean, unit: number): void {
     const family = v6 ? this.store.peers6 : this.store.peers4
     const tag = tagOf(family, unit)
@@ -327,7 +336,7 @@ export class Table {
     return base + (seeder ? T_SEEDERS : T_LEECHERS)
   }
 
-  /** Puts a logged record's address and port into its family's key. */
+  /** Copies a logged record's address and port into its family's `key` and returns that family. */
   private readKey(words: Int32Array, at: number): Family {
     const v6 = (words[at]! & IPV6) !== 0
     const family = v6 ? this.store.peers6 : this.store.peers4
@@ -340,7 +349,7 @@ export class Table {
     return family
   }
 
-  /** A new torrent, with nothing in it yet; -1: no room. */
+  /** Creates an empty torrent and returns its offset, or -1 if the table is full. */
   create(words: Int32Array, hash: number): number {
     const s = this.store
     const c = s.control
@@ -375,18 +384,21 @@ export class Table {
     this.store.torrents[k + T_EMPTY_SINCE] = this.store.control[C_BUCKET]! | 0x10000
   }
 
-  /** An empty torrent goes at once, or after a while when there is something to remember. */
+  /**
+   * Drops an empty torrent. One that is published or has completed downloads is kept for
+   * EMPTY_TORRENT_TTL_MS.
+   */
   dropIfUnused(k: number): void {
     const s = this.store
     const since = s.torrents[k + T_EMPTY_SINCE]!
     if (since === 0) return
     const age = (s.control[C_BUCKET]! - since) & 0xffff
     const kept = s.torrents[k + T_COMPLETED]! > 0 || s.torrents[k + T_PUBLICATION] !== 0
-    if (kept && age * BUCKET_MS < EMPTY_KEPT_MS && !this.mustGo(k)) return
+    if (kept && age * BUCKET_MS < EMPTY_TORRENT_TTL_MS && !this.isDenied(k)) return
     this.drop(k)
   }
 
-  /** Takes a torrent out with all that it has. */
+  /** Removes a torrent and frees everything that it holds. */
   drop(k: number): void {
     const s = this.store
     this.enter(k)
@@ -409,11 +421,11 @@ export class Table {
     this.leaveSection(k)
   }
 
-  private mustGo(k: number): boolean {
+  private isDenied(k: number): boolean {
     return this.store.accessActive && !allowed(this.store, this.store.torrents, k)
   }
 
-  /** Notes that a swarm holds private addresses, so that answers to public askers look at each. */
+  /** Flags a swarm that has a non-public address, so that responses to public clients filter its peers. */
   private notePrivate(k: number, words: Int32Array, at: number): void {
     const v6 = (words[at]! & IPV6) !== 0
     const kind = v6
@@ -422,7 +434,7 @@ export class Table {
     if (kind !== PUBLIC) this.store.torrents[k + T_FLAGS]! |= HAS_PRIVATE
   }
 
-  /** What follows changes this swarm: readers throw away what they see until `leaveSection`. */
+  /** Takes the swarm's seqlock for writing. Readers discard what they read until `leaveSection`. */
   enter(k: number): void {
     const s = this.store
     if (s.cow.active) {
@@ -441,13 +453,13 @@ export class Table {
   }
 }
 
-/** Has a unit the port of the family's key? */
+/** True if the unit has the same port as `family.key`. */
 const samePort = (family: Family, unit: number): boolean => {
   const last = family.keyLength - 1
   return family.units[unit * family.stride + last] === family.key[last]
 }
 
-/** Has a unit the address of the family's key? */
+/** True if the unit has the same address as `family.key`. */
 const sameAddress = (family: Family, unit: number): boolean => {
   const q = unit * family.stride
   for (let i = family.keyLength - 2; i >= 0; i--) if (family.units[q + i] !== family.key[i]) return false

@@ -1,14 +1,14 @@
-// What the index has outgrown is given back to the system, so nothing may be in it.
+// The outgrown part of the index is released to the OS, so tests check that nothing is stored there.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bornTable } from './born.case.ts'
+import { bootstrappedTable } from './born.case.ts'
 import { C_INDEX_LEVEL, limitsFor } from './layout.ts'
 import { Restorer, takeSnapshot } from './snapshot.ts'
 import { outgrownIndex } from './torrent-index.ts'
 
-test('no torrent lies in what the index has outgrown, also while it doubles', () => {
-  const { store, apply } = bornTable(limitsFor(16 << 20, false))
+test('the outgrown part of the index stays empty, also during a resize', () => {
+  const { store, apply } = bootstrappedTable(limitsFor(16 << 20, false))
   for (let n = 1; n <= 2500; n++) {
     const k = apply.table.create(Int32Array.of(n, 0, 0, 0, 0), 0)
     if (n % 7 === 0) apply.table.drop(k)
@@ -17,8 +17,8 @@ test('no torrent lies in what the index has outgrown, also while it doubles', ()
   assert.equal(outgrownIndex(store).length, 2 ** store.control[C_INDEX_LEVEL]!)
 })
 
-test('a restore does not write there either', () => {
-  const [from, to] = [0, 1].map(() => bornTable(limitsFor(64 << 20, false)))
+test('restoring a snapshot does not write to the outgrown part of the index', () => {
+  const [from, to] = [0, 1].map(() => bootstrappedTable(limitsFor(64 << 20, false)))
   for (const { apply } of [from!, to!])
     for (let n = 1; n <= 14_000; n++) apply.table.create(Int32Array.of(n, 0, 0, 0, 0), 0)
   to!.store.index[0] = 7

@@ -1,6 +1,6 @@
-// Writing the torrent index: open addressing with 2^level slots that doubles step by step, so that no insert
-// pays for all of it. While it doubles, look-ups try the new level, then the old (store.ts). Refuses: to run
-// anywhere but on the replica thread.
+// Write side of the torrent index, for the replica thread only. It is an open-addressing hash table with
+// 2^level slots that doubles incrementally, so no single insert pays for a full resize. During a resize,
+// lookups try the new table and then the old one (store.ts).
 
 import {
   C_INDEX_CURSOR,
@@ -14,9 +14,9 @@ import {
 } from './layout.ts'
 import { bufferNumber, type Store } from './store.ts'
 
-/** Old slots moved by each insert: the move ends long before the new level is full. */
-const MOVE = 16
-/** The level a new table starts with. */
+/** Number of old slots migrated per insert. The migration finishes long before the new table is full. */
+const SLOTS_MOVED_PER_INSERT = 16
+/** Initial size of the index, as a power of two. */
 export const FIRST_LEVEL = 8
 
 const INDEX_BUFFER = bufferNumber('index')
@@ -26,7 +26,7 @@ function write(store: Store, slot: number, value: number): void {
   Atomics.store(store.index, slot, value)
 }
 
-/** Publishes record number `entry - 1` (its info_hash is already written). */
+/** Inserts record number `entry - 1`, whose info_hash must already be written. */
 export function insertIndex(store: Store, entry: number): void {
   const c = store.control
   if (c[C_INDEX_OLD] === 0 && c[C_TORRENTS]! > 2 ** c[C_INDEX_LEVEL]! * 0.7) {
@@ -37,10 +37,10 @@ export function insertIndex(store: Store, entry: number): void {
     Atomics.add(c, C_INDEX_SEQUENCE, 1)
   }
   if (c[C_INDEX_OLD] !== 0) moveSome(store)
-  place(store, entry)
+  insertEntry(store, entry)
 }
 
-function place(store: Store, entry: number): void {
+function insertEntry(store: Store, entry: number): void {
   const level = store.control[C_INDEX_LEVEL]!
   const base = 2 ** level
   const mask = base - 1
@@ -49,14 +49,14 @@ function place(store: Store, entry: number): void {
   write(store, base + slot, entry)
 }
 
-/** Copies a few old entries to the new level; they stay in the old one too until all are there. */
+/** Copies a few entries to the new table. The old table keeps them until the migration is complete. */
 function moveSome(store: Store): void {
   const c = store.control
   const base = 2 ** c[C_INDEX_OLD]!
   let cursor = c[C_INDEX_CURSOR]!
-  for (let n = 0; n < MOVE && cursor < base; n++, cursor++) {
+  for (let n = 0; n < SLOTS_MOVED_PER_INSERT && cursor < base; n++, cursor++) {
     const entry = store.index[base + cursor]!
-    if (entry > 0) place(store, entry)
+    if (entry > 0) insertEntry(store, entry)
   }
   c[C_INDEX_CURSOR] = cursor
   if (cursor < base) return
@@ -67,19 +67,22 @@ function moveSome(store: Store): void {
   Atomics.add(c, C_INDEX_SEQUENCE, 1)
 }
 
-/** The levels that the index has outgrown: all zeros, and never written again. */
+/**
+ * Returns the part of the buffer that smaller, earlier tables used. It is all zeros and is never written
+ * again.
+ */
 export function outgrownIndex({ control, index }: Store): Int32Array {
   return index.subarray(0, 2 ** (control[C_INDEX_OLD] || control[C_INDEX_LEVEL]!))
 }
 
-/** Takes an entry out of both levels. */
+/** Removes an entry from both the new and the old table. */
 export function removeIndex(store: Store, entry: number): void {
   const c = store.control
   Atomics.add(c, C_INDEX_SEQUENCE, 1)
   if (c[C_INDEX_OLD] !== 0) {
     const base = 2 ** c[C_INDEX_OLD]!
     const slot = slotOf(store, entry, c[C_INDEX_OLD]!)
-    // A gap would cut look-ups short: the old level is thrown away soon, so it gets a tombstone.
+    // An empty slot would end probe sequences early. The old table is temporary, so use a tombstone.
     if (slot >= 0) write(store, base + slot, -1)
   }
   const slot = slotOf(store, entry, c[C_INDEX_LEVEL]!)
@@ -99,7 +102,9 @@ function slotOf(store: Store, entry: number, level: number): number {
   }
 }
 
-/** Backward shift (Knuth 6.4, algorithm R): no tombstones in the living level. */
+/**
+ * Backward-shift deletion (Knuth, TAOCP 6.4, algorithm R), which keeps the current table free of tombstones.
+ */
 function closeGap(store: Store, gap: number): void {
   const base = 2 ** store.control[C_INDEX_LEVEL]!
   const mask = base - 1
@@ -119,10 +124,10 @@ function closeGap(store: Store, gap: number): void {
 }
 
 /**
- * Lays the index anew, because info_hashes hash otherwise now. What takes long happens here; the function
- * that is returned puts it in force, and `meanwhile` with it, while no look-up counts.
+ * Builds a new index after the hash function has changed. Returns a function that installs it and runs
+ * `meanwhile`, both under the index seqlock.
  */
-export function relayIndex(store: Store): (meanwhile: () => void) => void {
+export function rehashIndex(store: Store): (meanwhile: () => void) => void {
   const c = store.control
   const base = 2 ** c[C_INDEX_LEVEL]!
   const fresh = new Int32Array(base)
@@ -134,7 +139,7 @@ export function relayIndex(store: Store): (meanwhile: () => void) => void {
   }
   return (meanwhile) => {
     Atomics.add(c, C_INDEX_SEQUENCE, 1)
-    // Both levels, if it was doubling: the old one is no more.
+    // If a resize was in progress, clear the old table too.
     const from = c[C_INDEX_OLD] === 0 ? base : 2 ** c[C_INDEX_OLD]!
     if (store.cow.active) store.cow.before(INDEX_BUFFER, from * 4, base * 8)
     store.index.fill(0, from, base)

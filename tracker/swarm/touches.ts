@@ -1,47 +1,49 @@
-// Touches in a log entry: in the order of their units, each as its distance to the one before, in bytes of
-// seven bits (LEB128, DWARF 5 section 7.6). Two or three bytes a refresh instead of four, and apply goes
-// through the table in one direction. Refuses: to know what a touch does (table.ts).
+// Encodes peer refreshes in a log entry. They are sorted by unit and stored as deltas in LEB128 (DWARF 5,
+// section 7.6). That takes two or three bytes per refresh instead of four, and lets the state machine walk
+// the table in one direction. table.ts applies them.
 
 import type { Family } from './family.ts'
 
-export const TOUCH_IPV6 = 1 << 25
+export const REFRESH_IPV6 = 1 << 25
 
 /**
- * The word that says "still here" of a unit: its number (bits 0-24), its family (bit 25), and six bits of its
- * address, which tell that the unit has another peer by now. In a family of more than 2^25 units the lowest
- * of those six are the rest of the number.
+ * Returns the refresh word of a unit: its number (bits 0-24), its family (bit 25), and a 6-bit hash of its
+ * endpoint that detects when another peer has taken the unit. In a family with more than 2^25 units, the
+ * lowest of those six bits hold the rest of the number.
  */
-export function touchOf(family: Family, unit: number): number {
+export function refreshWordOf(family: Family, unit: number): number {
   const u = family.units
   const q = unit * family.stride
   const n = family.keyLength
   const check = Math.imul(u[q]! ^ (u[q + n - 2]! << 3) ^ (u[q + n - 1]! << 1), 0x9e3779b1) >>> 26
   const high = (check & ~family.highUnits) | (unit >>> 25)
-  return (unit & (TOUCH_IPV6 - 1)) | (n === 3 ? 0 : TOUCH_IPV6) | (high << 26)
+  return (unit & (REFRESH_IPV6 - 1)) | (n === 3 ? 0 : REFRESH_IPV6) | (high << 26)
 }
 
-export const touchedUnit = (family: Family, word: number): number =>
-  (word & (TOUCH_IPV6 - 1)) | (((word >>> 26) & family.highUnits) << 25)
+export const refreshedUnit = (family: Family, word: number): number =>
+  (word & (REFRESH_IPV6 - 1)) | (((word >>> 26) & family.highUnits) << 25)
 
-/** Most bytes of one; with thousands of them in a part they are three at most, on average. */
-export const TOUCH_BYTES = 5
+/**
+ * Maximum size of one packed refresh in bytes. In a part with thousands of them, the average is at most 3.
+ */
+export const MAX_REFRESH_BYTES = 5
 
 const MORE = 0x80
-/** Fills the last word: the beginning of a touch that never comes. */
+/** Pads the last word. It is a continuation byte, so it cannot be read as a complete refresh. */
 export const PADDING = MORE
 
 /**
- * A touch word turned so that family and unit come first: what is near in the table is near as a
- * number.
+ * Rotates a refresh word so that family and unit are the high bits, which makes neighbors in the table
+ * numerically close.
  */
 const keyOf = (word: number): number => (word << 6) | (word >>> 26)
 const wordOf = (key: number): number => (key >>> 6) | (key << 26)
 
 /**
- * Packs `words[0..count)` into `bytes` from `at` on, where `TOUCH_BYTES` each must fit; `keys` is room for
- * `count` numbers. Returns the end.
+ * Packs words[0..count) into `bytes` at `at` and returns the end offset. `bytes` needs MAX_REFRESH_BYTES per
+ * word, and `keys` is scratch space for `count` numbers.
  */
-export function packTouches(
+export function packRefreshes(
   words: Int32Array,
   count: number,
   keys: Uint32Array,
@@ -65,8 +67,8 @@ export function packTouches(
 
 const unpacked = new Int32Array(256)
 
-/** Calls `take` with the `count` packed touches in `bytes[from..to)`, some at a time: `words[0..n)`. */
-export function unpackTouches(
+/** Unpacks `count` refreshes from bytes[from..to) and passes them to `take` in batches, as words[0..n). */
+export function unpackRefreshes(
   bytes: Uint8Array,
   from: number,
   to: number,
@@ -92,14 +94,14 @@ export function unpackTouches(
   take(unpacked, n)
 }
 
-/** Are these `count` packed touches, and nothing after them but what fills the last word? */
-export function areTouches(bytes: Uint8Array, count: number): boolean {
+/** True if `bytes` holds exactly `count` packed refreshes, followed only by padding. */
+export function areValidRefreshes(bytes: Uint8Array, count: number): boolean {
   let at = 0
   for (let i = 0; i < count; i++) {
     const from = at
     while (at < bytes.length && bytes[at]! >= MORE) at++
     at++
-    if (at > bytes.length || at - from > TOUCH_BYTES) return false
+    if (at > bytes.length || at - from > MAX_REFRESH_BYTES) return false
   }
   if (count < 0 || bytes.length - at >= 4) return false
   return bytes.subarray(at).every((byte) => byte === PADDING)

@@ -1,21 +1,31 @@
-// One client seen twice: the same tag on IPv4 and IPv6 counts once (a seeder if either is), the same tag in
-// one family and with the same port at another address (or the same address and another port) has moved. Sets
-// are scanned up to some hundred peers; torrents with a larger one keep a tag index: a family of units (tag,
-// hash of the peer's address). Refuses: tag 0, which is nobody's.
+// Recognizes one client at two endpoints by its tag (a hash of peer_id and key). The same tag on IPv4 and
+// IPv6 is a dual-stack client, which counts once, as a seeder if either entry is one. The same tag in one
+// family, with the same port or the same address, is a client that has moved. Small sets are scanned. A
+// torrent with a larger set keeps a tag index of (tag, endpoint hash) units. Tag 0 means no tag and never
+// matches.
 
 import { type Family, formOf, sizeOf } from './family.ts'
 import * as layout from './layout.ts'
 import { WHOLE } from './pages.ts'
 import type { Store } from './store.ts'
 
-const { E_TAGS, E_TWIN_LEECHERS, E_TWIN_SEEDERS, PAGE, T_FLAGS, T_LEECHERS, T_SEEDERS, TAGGED } = layout
+const {
+  E_TAGS,
+  E_DUAL_STACK_LEECHERS: E_TWIN_LEECHERS,
+  E_DUAL_STACK_SEEDERS: E_TWIN_SEEDERS,
+  PAGE,
+  T_FLAGS,
+  T_LEECHERS,
+  T_SEEDERS,
+  TAGGED,
+} = layout
 
 /**
- * A torrent with a set of so many peers gets a tag index: below it a scan costs less than the index takes
- * room.
+ * A torrent gets a tag index when one of its sets reaches this size. Below it, a scan is cheap enough not to
+ * spend the memory.
  */
 const INDEXED_FROM = 256
-/** And loses it when all of its sets are smaller than this: nobody makes it come and go with one peer. */
+/** The index is dropped when all sets are smaller than this. The gap prevents flapping. */
 const INDEXED_UNTIL = 128
 
 export const tagOf = (family: Family, unit: number): number => {
@@ -25,7 +35,7 @@ export const tagOf = (family: Family, unit: number): number => {
 
 export type Found = { readonly unit: number; readonly seeder: boolean }
 
-/** The peer of one family with this tag, or null. */
+/** Returns the peer with this tag in one address family, or null if there is none. */
 export function findTagged(store: Store, k: number, v6: boolean, tag: number): Found | null {
   const base = v6 ? store.extension(k) : k
   if (base < 0) return null
@@ -48,7 +58,7 @@ export function findTagged(store: Store, k: number, v6: boolean, tag: number): F
   return null
 }
 
-/** The tag is the last word of a unit. */
+/** Scans units for a tag, which is the last word of a unit. */
 const scanTags = (family: Family, first: number, count: number, tag: number): number =>
   family.seek(first, first + count, family.stride - 2, tag)
 
@@ -64,7 +74,7 @@ function scanLeaves(family: Family, set: Int32Array, at: number, tag: number): n
   return -1
 }
 
-/** Asks the tag index for the address hashes of `tag`, and looks into the leaf of each. */
+/** Looks up the endpoint hashes of `tag` in the tag index and searches the peer leaf of each. */
 function findInLeaves(
   store: Store,
   k: number,
@@ -79,7 +89,7 @@ function findInLeaves(
   let first = extensions[e + E_TAGS]!
   let count = sizeOf(extensions[e + E_TAGS + 1]!)
   if (formOf(extensions[e + E_TAGS + 1]!) > WHOLE) {
-    // All units of a tag share a leaf, since only the tag is hashed.
+    // All index entries of a tag are in one leaf, because only the tag is hashed.
     setTagKey(tags, tag, 0)
     const leaf = tags.leafOf(extensions, e + E_TAGS, tags.hashKey())
     first = leaf * PAGE
@@ -104,8 +114,9 @@ function setTagKey(tags: Family, tag: number, hash: number): void {
 }
 
 /**
- * A peer was stored: notes its tag and counts its pair once (tag 0: only keeps the index complete). True if
- * its twin in the other family seeds already (its download is counted then).
+ * Records the tag of a newly stored peer and updates the dual-stack counts. With tag 0, it only builds the
+ * index if one is due. Returns true if the client's entry in the other family is a seeder, which means that
+ * its download was already counted.
  */
 export function rememberTag(
   store: Store,
@@ -119,15 +130,15 @@ export function rememberTag(
     if (hasSetOf(store, k, INDEXED_FROM)) indexAll(store, k)
   } else if (tag !== 0) addTag(store, k, tag, hash)
   if (tag === 0) return false
-  const twin = findTagged(store, k, !v6, tag)
-  if (twin !== null) {
-    countPair(store, k, seeder, twin.seeder, 1)
+  const counterpart = findTagged(store, k, !v6, tag)
+  if (counterpart !== null) {
+    countPair(store, k, seeder, counterpart.seeder, 1)
     store.count('twins')
   }
-  return twin?.seeder === true
+  return counterpart?.seeder === true
 }
 
-/** A tagged peer is about to go, or to change its tag or state. */
+/** Forgets a peer's tag. Call before the peer is removed or changes its tag or state. */
 export function forgetTag(
   store: Store,
   k: number,
@@ -137,8 +148,8 @@ export function forgetTag(
   hash: number,
 ): void {
   if (tag === 0) return
-  const twin = findTagged(store, k, !v6, tag)
-  if (twin !== null) countPair(store, k, seeder, twin.seeder, -1)
+  const counterpart = findTagged(store, k, !v6, tag)
+  if (counterpart !== null) countPair(store, k, seeder, counterpart.seeder, -1)
   if ((store.torrents[k + T_FLAGS]! & TAGGED) === 0) return
   const e = store.extension(k)
   setTagKey(store.tags, tag, hash)
@@ -172,7 +183,7 @@ function hasSetOf(store: Store, k: number, size: number): boolean {
   return e >= 0 && (sizeOf(store.extensions[e + 1]!) >= size || sizeOf(store.extensions[e + 3]!) >= size)
 }
 
-/** A set has just become large: from now on this torrent's tags are indexed. */
+/** Builds the tag index of a torrent whose set has become large. */
 function indexAll(store: Store, k: number): void {
   const e = store.extend(k)
   if (e < 0) {
@@ -191,13 +202,13 @@ function indexAll(store: Store, k: number): void {
   }
 }
 
-/** Addresses hash otherwise now: the index is made anew. */
+/** Rebuilds the tag index after the hash function has changed. */
 export function indexTags(store: Store, k: number): void {
   store.tags.clear(store.extensions, store.extension(k) + E_TAGS)
   indexAll(store, k)
 }
 
-/** Counts all pairs of a swarm anew: peers have gone without a word. */
+/** Recounts a swarm's dual-stack pairs after peers were added or removed without tag bookkeeping. */
 export function countPairs(store: Store, k: number): void {
   const e = store.extension(k)
   if (e < 0) return
@@ -206,13 +217,13 @@ export function countPairs(store: Store, k: number): void {
   for (const seeder of [false, true])
     store.peers6.each(store.extensions, e + (seeder ? 2 : 0), (unit) => {
       const tag = tagOf(store.peers6, unit)
-      const twin = tag === 0 ? null : findTagged(store, k, false, tag)
-      if (twin !== null) countPair(store, k, seeder, twin.seeder, 1)
+      const counterpart = tag === 0 ? null : findTagged(store, k, false, tag)
+      if (counterpart !== null) countPair(store, k, seeder, counterpart.seeder, 1)
     })
 }
 
-/** The peers of a swarm were laid by somebody who looks at no tag: its index is made if it needs one. */
-export function tagAnew(store: Store, k: number): void {
+/** Builds the tag index if needed and recounts the pairs, after peers were loaded without tag bookkeeping. */
+export function rebuildTagState(store: Store, k: number): void {
   if (hasSetOf(store, k, INDEXED_FROM)) indexAll(store, k)
   countPairs(store, k)
 }

@@ -1,20 +1,19 @@
-// Browsers in the swarm table against their slow twin: random joins, completions and leaves at several
-// members that start anew now and then, small swarms and such as take directories, equal bytes again from a
-// snapshot.
+// Compares WebSocket peers in the swarm table with the reference model. Random joins, completions and leaves
+// arrive at several members that restart occasionally. Covers small and large swarms, and snapshots.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/random.ts'
 import { Apply } from './apply.ts'
 import { COMPLETED, LEAVE, PUT, SEEDER } from './change.ts'
-import { BatchWriter, batchEntry, birthEntry } from './entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
 import { memberAt } from './homes.ts'
 import { allocate, limitsFor } from './layout.ts'
 import { Model } from './model.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { digest, Restorer, takeSnapshot } from './snapshot.ts'
 import { Store } from './store.ts'
-import { FOUND_MOST, WebAnnouncer, webRecord } from './web-announce.ts'
+import { MAX_OFFER_PEERS, WebAnnouncer, webRecord } from './web-announce.ts'
 
 const LIMITS = limitsFor(32 << 20, false)
 const RING = 24
@@ -33,9 +32,15 @@ class World {
   private timeMs = 0
 
   constructor() {
-    const birth = { clusterId: '0123456789abcdef0123456789abcdef', hashSeed: 5, idKey: [1, 2] as const }
+    const bootstrap = { clusterId: '0123456789abcdef0123456789abcdef', hashSeed: 5, idKey: [1, 2] as const }
     this.apply.apply(
-      birthEntry({ ...birth, hashKey: [1, 2, 3, 4], limits: LIMITS, settings: DEFAULT_SETTINGS, level: 3 }),
+      bootstrapEntry({
+        ...bootstrap,
+        hashKey: [1, 2, 3, 4],
+        limits: LIMITS,
+        settings: DEFAULT_SETTINGS,
+        level: 3,
+      }),
     )
   }
 
@@ -44,9 +49,9 @@ class World {
     this.numbers[member] = 0
   }
 
-  /** A member's batch of random changes, which the twin hears of too. */
+  /** Applies a member's batch of random changes to both the table and the model. */
   batch(r: Random, member: number, browsers: number, swarms: number, leaves: number): void {
-    const home = `${member}/${this.lives[member]}`
+    const owner = `${member}/${this.lives[member]}`
     if (this.numbers[member] === 0) this.model.endHome(`${member}/${this.lives[member]! - 1}`)
     const words = new Int32Array(RING * 64)
     for (let i = 0; i < 64; i++) {
@@ -54,8 +59,8 @@ class World {
       const [leave, seeder, event] = [r.chance(leaves), r.chance(0.5), r.chance(0.2)]
       const flags = (seeder ? SEEDER : 0) | (event ? COMPLETED : 0)
       webRecord(words.subarray(i * RING), leave ? LEAVE : PUT, leave ? 0 : flags, idOf(id), hashOf(hash))
-      if (leave) this.model.leaveBrowser(String(hash), String(id), home)
-      else this.model.putBrowser(String(hash), String(id), seeder, event, home)
+      if (leave) this.model.leaveBrowser(String(hash), String(id), owner)
+      else this.model.putBrowser(String(hash), String(id), seeder, event, owner)
     }
     this.writer.begin(MEMBERS[member]!, this.lives[member]!, ++this.numbers[member]!)
     assert.equal(this.writer.addChanges(0, { words, at: (n) => n * RING }, 0, 64), 64)
@@ -63,26 +68,26 @@ class World {
     this.apply.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
   }
 
-  /** Long enough that the sweep has come round, short enough that nobody is silent for too long. */
+  /** Advances time far enough for a full sweep, but not so far that an owner times out. */
   sweep(): void {
     for (let i = 0; i < 2; i++) this.apply.apply(batchEntry((this.timeMs += 1000), []))
   }
 
-  agree(swarms: number, because: string): void {
+  agree(swarms: number, context: string): void {
     const a = new WebAnnouncer(this.store, 3, { id: MEMBERS[0]!, incarnation: this.lives[0]! })
     const record = new Int32Array(RING)
     for (let hash = 0; hash < swarms; hash++) {
       webRecord(record, PUT, 0, idOf(999_999), hashOf(hash))
-      assert.equal(a.tell(record, 0, FOUND_MOST), true)
+      assert.equal(a.tell(record, 0, MAX_OFFER_PEERS), true)
       const swarm = this.model.swarms.get(String(hash))
       const { seeders, leechers } = this.model.counts(String(hash))
-      assert.deepEqual([a.seeders, a.leechers], [seeders, leechers], `${because}: swarm ${hash}`)
-      assert.equal(a.found, Math.min(FOUND_MOST, swarm?.browsers.size ?? 0), because)
+      assert.deepEqual([a.seeders, a.leechers], [seeders, leechers], `${context}: swarm ${hash}`)
+      assert.equal(a.found, Math.min(MAX_OFFER_PEERS, swarm?.browsers.size ?? 0), context)
       for (let i = 0; i < a.found; i++) {
         const id = Number(Buffer.from(a.peerIds.subarray(i * 20 + 8, i * 20 + 20)).toString())
         const homes = [...Array(16).keys()].map((bit) => a.homes[i]! & (1 << bit)).filter((bit) => bit !== 0)
-        const wished = [...swarm!.browsers.get(String(id))!.homes].map((h) => MEMBERS[Number(h[0])]!)
-        assert.deepEqual(homes.map((bit) => memberAt(this.store, bit)).sort(), wished.sort(), because)
+        const expected = [...swarm!.browsers.get(String(id))!.homes].map((h) => MEMBERS[Number(h[0])]!)
+        assert.deepEqual(homes.map((bit) => memberAt(this.store, bit)).sort(), expected.sort(), context)
       }
     }
   }
@@ -102,12 +107,12 @@ function churn(seed: number, browsers: number, swarms: number, rounds: number): 
   return w
 }
 
-test('browsers are counted and found as their twin has it, at the members that have their sockets', () => {
+test('counts and finds WebSocket peers and their owning members as the model does', () => {
   for (let seed = 1; seed <= 6; seed++) churn(seed, 50, 12, 400)
   churn(7, 900, 2, 600)
 })
 
-test('a snapshot holds browsers and their homes; both tables go on alike', () => {
+test('a snapshot contains WebSocket peers and their owners, and both tables then evolve identically', () => {
   const w = churn(8, 60, 5, 200)
   const copy = new Store(allocate(LIMITS, true))
   const restorer = new Restorer(copy)
@@ -122,7 +127,7 @@ test('a snapshot holds browsers and their homes; both tables go on alike', () =>
   assert.equal(digest(copy), digest(w.store))
 })
 
-test('all room comes back when the last replica with browsers is gone', () => {
+test('frees all memory when the last replica with WebSocket peers is removed', () => {
   const w = churn(9, 700, 3, 300)
   assert(w.store.webPeerCount > 0)
   for (const member of MEMBERS) w.apply.forgetMember(member)

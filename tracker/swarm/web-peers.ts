@@ -1,13 +1,13 @@
-// The write side of browsers (WebRTC peers) in the swarm table: they lie in two sets of their own beside the
-// IPv6 peers, in the same pages, found by peer_id. One browser is one peer, at however many replicas it has a
-// socket: it bears a bit for each (homes.ts) and goes with the last of them. Refuses: to be looked for among
-// addresses. No answer of UDP or HTTP reads these sets; only the counts are common.
+// Write side of WebSocket (WebRTC) peers in the swarm table. They are keyed by peer_id and stored in two sets
+// of their own, which share the pages of the IPv6 peers. A browser is one peer even if it is connected to
+// several replicas. It has one owner bit per replica (homes.ts) and is removed with the last one. UDP and
+// HTTP responses never contain these peers, but include them in the counts.
 
 import { COMPLETED, DETAIL_WORDS, DETAILS, SEEDER } from './change.ts'
 import { type Family, sizeOf } from './family.ts'
 import {
   C_BUCKET,
-  C_LIVE_HOMES,
+  C_LIVE_OWNERS,
   C_WEB_PEERS,
   E_WEB_LEECHERS,
   E_WEB_SEEDERS,
@@ -16,42 +16,45 @@ import {
 } from './layout.ts'
 import type { Store } from './store.ts'
 
-/** Half-words of a unit behind its key and its stamp. */
+/** Offsets in a unit, in 16-bit elements, of the fields after the key and the timestamp. */
 const FIRST_BYTES = 10
-const HOME_BITS = 11
+const OWNER_BITS = 11
 
 export const webSetAt = (e: number, seeder: boolean): number => e + (seeder ? E_WEB_SEEDERS : E_WEB_LEECHERS)
 
-/** Bits of the homes of a browser. */
-export const homesOf = (family: Family, unit: number): number =>
-  family.units[unit * family.stride + HOME_BITS]!
+/** Returns the owner bits of a WebSocket peer. */
+export const ownersOf = (family: Family, unit: number): number =>
+  family.units[unit * family.stride + OWNER_BITS]!
 
-/** The first two bytes of its peer_id; the others are its key. */
+/** Returns the first two bytes of the peer_id. The other 18 are the unit's key. */
 export const firstBytesOf = (family: Family, unit: number): number =>
   family.units[unit * family.stride + FIRST_BYTES]!
 
-/** Has somebody else the key of the record at words[at]? Only who wants another's place has such an ID. */
-export const isOther = (family: Family, unit: number, words: Int32Array, at: number): boolean =>
+/**
+ * True if the unit has the same key as the record at words[at] but another peer_id. In practice only an
+ * impersonation attempt causes this.
+ */
+export const isOtherPeer = (family: Family, unit: number, words: Int32Array, at: number): boolean =>
   unit >= 0 && firstBytesOf(family, unit) !== (words[at + 10]! & 0xffff)
 
 /**
- * Inside the torrent's section: the browser of `peers6.key` is at `home`. `words[hash..]`: info_hash, tag and
- * details of its record. False: no room.
+ * Stores the peer in `peers6.key`, from the record at words[at], with owner bit `owner`. Returns false if
+ * there is no space. The caller must hold the swarm's seqlock.
  */
-export function putWeb(store: Store, k: number, words: Int32Array, at: number, home: number): boolean {
-  const e = home === 0 ? -1 : store.extend(k)
+export function putWeb(store: Store, k: number, words: Int32Array, at: number, owner: number): boolean {
+  const e = owner === 0 ? -1 : store.extend(k)
   if (e < 0) return false
   const family = store.peers6
   const set = store.extensions
   const seeder = (words[at]! & SEEDER) !== 0
   const other = family.find(set, webSetAt(e, !seeder))
   let unit = family.find(set, webSetAt(e, seeder))
-  if (isOther(family, Math.max(unit, other), words, at)) {
+  if (isOtherPeer(family, Math.max(unit, other), words, at)) {
     store.count('tag_clashes')
     return true
   }
   const known = unit >= 0 || other >= 0
-  const homes = known ? homesOf(family, unit >= 0 ? unit : other) : 0
+  const owners = known ? ownersOf(family, unit >= 0 ? unit : other) : 0
   if (unit < 0) {
     unit = family.insert(set, webSetAt(e, seeder))
     if (unit < 0) return false
@@ -66,14 +69,14 @@ export function putWeb(store: Store, k: number, words: Int32Array, at: number, h
   family.guard(unit, 1)
   u[q + family.keyLength] = store.control[C_BUCKET]!
   u[q + FIRST_BYTES] = words[at + 10]!
-  u[q + HOME_BITS] = (homes & store.control[C_LIVE_HOMES]!) | home
+  u[q + OWNER_BITS] = (owners & store.control[C_LIVE_OWNERS]!) | owner
   writeDetails(family, unit, words, at)
   if (!known) store.count('joins')
   store.torrents[k + T_EMPTY_SINCE] = 0
   return true
 }
 
-/** A browser's record is as long as one of IPv6: its details are words 11 to 22. */
+/** Copies the details, which are words 11 to 22 as in an IPv6 record. */
 function writeDetails(family: Family, unit: number, words: Int32Array, at: number): void {
   if (family.details.length === 0) return
   const has = (words[at]! & DETAILS) !== 0
@@ -82,30 +85,30 @@ function writeDetails(family: Family, unit: number, words: Int32Array, at: numbe
 }
 
 /**
- * The browser of `peers6.key` is not at `home` any more: says if it is to be taken out, inside a section, by
- * `removeWeb`.
+ * Removes `owner` from the peer in `peers6.key`. If no live owner remains, returns the peer, which the caller
+ * must remove with `removeWeb` under the seqlock. Otherwise returns null.
  */
-export function leavesFor(
+export function releaseOwner(
   store: Store,
   e: number,
   words: Int32Array,
   at: number,
-  home: number,
+  owner: number,
 ): { unit: number; seeder: boolean } | null {
   const family = store.peers6
   for (const seeder of [true, false]) {
     const unit = family.find(store.extensions, webSetAt(e, seeder))
-    if (unit < 0 || isOther(family, unit, words, at)) continue
-    const left = homesOf(family, unit) & store.control[C_LIVE_HOMES]! & ~home
+    if (unit < 0 || isOtherPeer(family, unit, words, at)) continue
+    const left = ownersOf(family, unit) & store.control[C_LIVE_OWNERS]! & ~owner
     if (left === 0) return { unit, seeder }
-    setHomes(family, unit, left)
+    setOwners(family, unit, left)
   }
   return null
 }
 
-function setHomes(family: Family, unit: number, homes: number): void {
+function setOwners(family: Family, unit: number, owners: number): void {
   family.guard(unit, 1)
-  family.units[unit * family.stride + HOME_BITS] = homes
+  family.units[unit * family.stride + OWNER_BITS] = owners
 }
 
 export function removeWeb(store: Store, e: number, seeder: boolean, unit: number): void {
@@ -113,7 +116,7 @@ export function removeWeb(store: Store, e: number, seeder: boolean, unit: number
   store.control[C_WEB_PEERS]!--
 }
 
-/** The torrent goes. */
+/** Removes all WebSocket peers of a torrent that is being dropped. */
 export function clearWeb(store: Store, e: number): void {
   for (const at of [E_WEB_LEECHERS, E_WEB_SEEDERS]) {
     store.control[C_WEB_PEERS]! -= sizeOf(store.extensions[e + at + 1]!)
@@ -124,10 +127,10 @@ export function clearWeb(store: Store, e: number): void {
 export const hasWeb = (store: Store, e: number): boolean =>
   sizeOf(store.extensions[e + E_WEB_LEECHERS + 1]!) + sizeOf(store.extensions[e + E_WEB_SEEDERS + 1]!) > 0
 
-/** Is it at no home that lives? Bits of those that have ended are taken from it. */
-export function isHomeless(store: Store, unit: number): boolean {
-  const homes = homesOf(store.peers6, unit)
-  const left = homes & store.control[C_LIVE_HOMES]!
-  if (left !== 0 && left !== homes) setHomes(store.peers6, unit, left)
+/** True if the peer has no live owner. Otherwise clears the bits of its owners that have ended. */
+export function isOrphaned(store: Store, unit: number): boolean {
+  const owners = ownersOf(store.peers6, unit)
+  const left = owners & store.control[C_LIVE_OWNERS]!
+  if (left !== 0 && left !== owners) setOwners(store.peers6, unit, left)
   return left === 0
 }

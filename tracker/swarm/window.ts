@@ -1,7 +1,7 @@
-// Which peers an answer holds: runs of units from a random place on, leechers first for a seeder, both in the
-// swarm's proportion for a leecher, never the asker. Reads tables that may change meanwhile: every loop is
-// bounded, and the caller throws the result away if the swarm's sequence moved. Refuses: to decide, and to
-// allocate.
+// Selects the peers of a response, without allocating. It copies runs of units from a random position and
+// never includes the requesting client. A seeder gets leechers first, and a leecher gets both in the swarm's
+// proportion. The table may change during the read, so every loop is bounded, and the caller discards the
+// result if the swarm's sequence number has changed.
 
 import { addressClass4, addressClass6, PUBLIC } from './address.ts'
 import type { Family } from './family.ts'
@@ -14,32 +14,35 @@ const { formOf, sizeOf, slotOf } = sets
 const { PAGE } = layout
 const { WHOLE } = pages
 
-/** Leaves looked at for one set of one answer, at the most. */
+/** Maximum number of leaves visited per set for one response. */
 const MAX_LEAVES = 256
 
-export class Windows {
+export class PeerSelector {
   /**
-   * The asker: its state, its unit in the family being written (-1: none), and whether it is stored in the
-   * other state.
+   * The requesting client. `seeder` is its state, `me` is its unit in the family being written (-1 for none),
+   * and `meOther` is true if it is stored in the opposite state.
    */
   seeder = false
   me = -1
   meOther = false
-  /** Leave out private addresses. */
+  /** If true, private addresses are omitted. */
   hidden = false
-  /** Leave out this tag (the asker's own peer in the other family); 0: nobody. */
+  /** Tag to omit, which is the client's own entry in the other family. 0 omits none. */
   tag = 0
-  /** Receives a handle a peer (`Announcer.peerId`), or null. */
+  /** If not null, receives one handle per peer, for `Announcer.peerId`. */
   handles: Int32Array | null = null
   handle = 0
-  /** Drawn beforehand for the next `write`: its top bits name the leaves to begin with. 0: not drawn yet. */
+  /**
+   * A random number drawn in advance for the next `write`. Its top bits select the first leaf. 0 if none has
+   * been drawn.
+   */
   lot = 0
   declare private random: number
-  /** The buffer last written to, and the same bytes. */
+  /** The most recent output buffer, and a DataView of it. */
   private out: Uint16Array = new Uint16Array(0)
   private view: DataView = new DataView(this.out.buffer)
-  /** IPv4 is written, and nobody is left out but who asks. */
-  private plain = false
+  /** True if the bulk copy applies: the family is IPv4, and only the client itself is omitted. */
+  private bulkCopy = false
 
   constructor(seed: number) {
     this.random = seed | 0 || 88172645
@@ -56,8 +59,8 @@ export class Windows {
   }
 
   /**
-   * Writes up to `want` peers of one family: leechers' set at `at`, seeders' at `at + 2`. Returns the new
-   * offset.
+   * Writes up to `want` peers of one family to `out` and returns the new offset. The leecher set is at `at`
+   * and the seeder set at `at + 2`.
    */
   write(f: Family, set: Int32Array, at: number, want: number, out: Uint16Array, o: number): number {
     const lot = this.lot === 0 ? this.draw() : this.lot
@@ -68,12 +71,12 @@ export class Windows {
     const ofSeeders = set[at + 3]!
     const l = sizeOf(ofLeechers) - inLeechers
     const s = sizeOf(ofSeeders) - (mine - inLeechers)
-    // One peer more or less by chance, so that the proportion holds on average.
+    // Round randomly, so that the proportion holds on average.
     const share = this.seeder ? want : ((want * l) / (l + s || 1) + (lot & 0xff) / 256) | 0
     const leechers = Math.min(l, Math.max(share, want - s))
     const seeders = Math.min(s, want - leechers)
-    if (out !== this.out) this.look(out)
-    this.plain = f.stride === 6 && !this.hidden && this.tag === 0 && this.handles === null
+    if (out !== this.out) this.setOutput(out)
+    this.bulkCopy = f.stride === 6 && !this.hidden && this.tag === 0 && this.handles === null
     const starts = this.draw()
     let d = o
     if (leechers > 0) d = this.window(f, set[at]!, ofLeechers, leechers, lot, starts & 0xffff, d)
@@ -81,12 +84,15 @@ export class Windows {
     return d
   }
 
-  private look(out: Uint16Array): void {
+  private setOutput(out: Uint16Array): void {
     this.out = out
     this.view = new DataView(out.buffer, out.byteOffset, out.byteLength)
   }
 
-  /** `start`: where in the first block or leaf, in 65,536ths of it. */
+  /**
+   * Copies `count` peers of one set. `start` is the position in the first block or leaf, in units of
+   * 1/65,536.
+   */
   private window(
     f: Family,
     root: number,
@@ -99,7 +105,7 @@ export class Windows {
     if (formOf(word) > WHOLE) return this.leaves(f, root, formOf(word) - 32, count, lot, start, o)
     const n = Math.min(sizeOf(word), PAGE)
     const from = n <= count ? 0 : Math.imul(start, n) >> 16
-    return this.plain ? this.run4(f, root, n, from, count, o) : this.run(f, root, n, from, count, o)
+    return this.bulkCopy ? this.run4(f, root, n, from, count, o) : this.run(f, root, n, from, count, o)
   }
 
   private leaves(
@@ -119,7 +125,7 @@ export class Windows {
       const page = f.directory.words[root + slot]!
       const n = Math.min(f.pages.count(page), PAGE)
       const from = leaves === 0 ? Math.imul(start, n) >> 16 : 0
-      d = this.plain
+      d = this.bulkCopy
         ? this.run4(f, page * PAGE, n, from, left, d)
         : this.run(f, page * PAGE, n, from, left, d)
       if (d === end) break
@@ -132,8 +138,9 @@ export class Windows {
   }
 
   /**
-   * IPv4 units first + (start, start + 1, ... mod n) but the asker, at most `count` of them: 6 bytes each.
-   * The loop moves eight at once and looks at none; the asker is written over afterwards.
+   * Copies up to `count` IPv4 peers of 6 bytes each from a run of `n` units, starting at `start` and wrapping
+   * around. The loop moves 8 bytes at a time without inspecting them. If it copied the client itself, that
+   * entry is overwritten afterwards.
    */
   private run4(f: Family, first: number, n: number, start: number, count: number, o: number): number {
     const { view: units } = f
@@ -143,21 +150,21 @@ export class Windows {
     const taken = Math.min(count, n - mine)
     const bytes = Math.imul(n, 12)
     const end = Math.imul(first + n, 12)
-    // A set that is being changed may seem to lie anywhere.
+    // A set that is being modified may appear to be out of bounds.
     if (taken <= 0 || first < 0 || (first + n) * 3 > f.words.length) return o
     let q = Math.imul(first + start, 12)
     let d = o << 1
     for (const last = (d + Math.imul(taken, 6) - 6) | 0; d < last; d = (d + 6) | 0) {
       out.setBigInt64(d, units.getBigInt64(q, true), true)
-      q = behind(q, end, bytes)
+      q = nextUnit(q, end, bytes)
     }
     copy4(units, q, out, d)
-    const place = me - start + (n & ((me - start) >> 31))
-    if (mine === 1 && place < taken) copy4(units, behind(q, end, bytes), out, (o << 1) + place * 6)
+    const selfIndex = me - start + (n & ((me - start) >> 31))
+    if (mine === 1 && selfIndex < taken) copy4(units, nextUnit(q, end, bytes), out, (o << 1) + selfIndex * 6)
     return (d >> 1) + 3
   }
 
-  /** The same for either family, looking at each peer. */
+  /** Like `run4`, but for either family and with a check of each peer. */
   private run(f: Family, first: number, n: number, start: number, count: number, o: number): number {
     const { out } = this
     const u = f.units
@@ -177,7 +184,10 @@ export class Windows {
     return d
   }
 
-  /** Peers that this asker must not see: private ones from outside, and its own other address. */
+  /**
+   * True for peers that this client must not get: private ones if it is public, and its own entry in the
+   * other family.
+   */
   private skipped(f: Family, unit: number): boolean {
     if (this.tag !== 0 && tagOf(f, unit) === this.tag) return true
     if (!this.hidden) return false
@@ -195,8 +205,11 @@ export class Windows {
   }
 }
 
-/** The IPv4 unit that follows the one at byte q in a circle of `bytes` that ends at `end`. */
-const behind = (q: number, end: number, bytes: number): number =>
+/**
+ * Returns the byte offset of the IPv4 unit after the one at `q`, wrapping around in a run of `bytes` that
+ * ends at `end`.
+ */
+const nextUnit = (q: number, end: number, bytes: number): number =>
   (q + 12 - (bytes & ((end - q - 13) >> 31))) | 0
 
 const copy4 = (units: DataView, q: number, out: DataView, d: number): void => {

@@ -1,23 +1,25 @@
-// What became of the changes of one front end: ranges of sequence numbers with an outcome, replica thread ->
-// front end. Refuses: outcomes of single changes; why one peer was not stored is seen in the table that the
-// answer is built from.
+// Ring buffer that reports the outcomes of a front end's changes from the replica thread, as ranges of
+// sequence numbers. It gives no details per change: the front end builds each response from the table.
 
 import { WordRing } from './ring.ts'
 
 /** The three outcomes of a change (docs/concepts/consistency.md, "Three outcomes"). */
 export const APPLIED = 1
-/** Never appended: the peer gets an error answer. */
+/** The change was never appended. The client gets an error response. */
 export const REFUSED = 2
-/** Appended, not committed in time: UDP is silent, HTTP says 503; it may still take effect. */
+/**
+ * The change was not committed in time but may still take effect. UDP clients get no response, and HTTP
+ * clients get a 503.
+ */
 export const UNKNOWN = 3
 export type Outcome = typeof APPLIED | typeof REFUSED | typeof UNKNOWN
 
 const WORDS = 4
 
-/** One outcome for the changes `first`, `first + 1`, ... of `count` (sequence numbers mod 2^32). */
+/** Each record is one outcome for `count` changes, starting at sequence number `first` (mod 2^32). */
 export class OutcomeRing {
   private readonly ring: WordRing
-  /** Read side: the range that `next` has found. */
+  /** The range that `next` read last. */
   first = 0
   count = 0
   outcome: number = APPLIED
@@ -27,8 +29,8 @@ export class OutcomeRing {
   }
 
   /**
-   * Replica thread: adds a range. False when the ring is full (it holds as many ranges as changes can wait,
-   * so: a bug).
+   * Adds a range (replica thread only). Returns false if the ring is full, which is a bug, because it holds
+   * one range per possible pending change.
    */
   push(first: number, count: number, outcome: Outcome): boolean {
     const r = this.ring
@@ -44,7 +46,10 @@ export class OutcomeRing {
     this.ring.publish()
   }
 
-  /** Front end: the next range into `first`, `count`, `outcome`; false if there is none. */
+  /**
+   * Reads the next range into `first`, `count` and `outcome` (front end only). Returns false if there is
+   * none.
+   */
   next(): boolean {
     const r = this.ring
     if (r.available() < WORDS) return false
@@ -69,9 +74,7 @@ export class OutcomeRing {
     return this.ring.takeSleeper()
   }
 
-  /**
-   * The control words, for `Atomics.waitAsync` by a front end that sleeps in the event loop (word index 32).
-   */
+  /** The control words. A front end on the event loop waits on index 32 with `Atomics.waitAsync`. */
   get control(): Int32Array<SharedArrayBuffer> {
     return this.ring.control
   }

@@ -1,57 +1,56 @@
-// Changes of a front end in the event loop between the ring and their outcome, by sequence number: who waits,
-// since when, and which slots are free again. The record itself stays in the ring slot and is read back when
-// the answer is built. Refuses: to build answers, to know time but as a number.
+// Tracks an event-loop front end's changes by sequence number, from submission until their outcome arrives.
+// Each record stays in its ring slot, from which it is read back to build the response.
 
 import { OutcomeRing } from './outcome.ts'
 import type { ProducerBuffers } from './producer.ts'
 import { ChangeRing } from './ring.ts'
 import type { Control } from './state.ts'
 
-/** Longest sleep on the outcome ring, milliseconds: a lost wake-up costs no more. */
+/** Maximum sleep on the outcome ring, which bounds the cost of a lost wakeup. */
 const SLEEP_MS = 1000
 
-/** What waits for an outcome, at the least. */
-export type Parked = {
+/** The minimum state of a change that awaits its outcome. */
+export type PendingCommit = {
   readonly sinceMs: number
-  /** Given up; the slot stays taken until its outcome. */
+  /** True once the request has timed out. Its slot stays occupied until the outcome arrives. */
   late: boolean
 }
 
-export class PendingChanges<P extends Parked> {
+export class PendingChanges<P extends PendingCommit> {
   readonly changes: ChangeRing
-  /** Records were added since the last `publish`. */
+  /** True if records were added since the last `publish`. */
   unpublished = false
   private readonly outcomes: OutcomeRing
-  /** By slot; null: free, or its outcome came already. */
-  private readonly parked: (P | null)[]
-  /** Sequence number of the oldest change without an outcome. */
+  /** Pending changes by slot. Null if the slot is free or its outcome has been handled. */
+  private readonly slots: (P | null)[]
+  /** Sequence number of the oldest change that is still pending. */
   private oldest: number
   private asleep = false
 
   constructor(producer: ProducerBuffers) {
     this.changes = new ChangeRing(producer.changes)
     this.outcomes = new OutcomeRing(producer.outcomes)
-    this.parked = new Array<P | null>(this.changes.slots).fill(null)
+    this.slots = new Array<P | null>(this.changes.slots).fill(null)
     this.oldest = this.changes.tail
   }
 
-  /** Changes whose outcome is not known. */
+  /** Number of slots in use, from the oldest pending change to the newest. */
   get size(): number {
     return (this.changes.tail - this.oldest) | 0
   }
 
-  /** Copies the record to the next slot; false if as many wait as may. */
+  /** Copies the record into the next slot. Returns false if the ring is full. */
   add(record: Int32Array, change: P): boolean {
     const { changes } = this
     if (this.size >= changes.slots) return false
     changes.words.set(record, changes.at(changes.tail))
-    this.parked[changes.tail & changes.mask] = change
+    this.slots[changes.tail & changes.mask] = change
     changes.tail = (changes.tail + 1) | 0
     this.unpublished = true
     return true
   }
 
-  /** Makes what was added visible and wakes the replica thread. */
+  /** Publishes the added records and wakes the replica thread. */
   publish(control: Control): void {
     if (!this.unpublished) return
     this.unpublished = false
@@ -60,8 +59,8 @@ export class PendingChanges<P extends Parked> {
   }
 
   /**
-   * Has `drain` called once outcomes are there, and again as long as changes wait for theirs; `drain` says if
-   * it wants another turn at once.
+   * Calls `drain` whenever outcomes arrive, for as long as changes are pending. If `drain` returns true, it
+   * is called again on the next event loop iteration.
    */
   await(drain: () => boolean): void {
     if (this.asleep || this.size === 0) return
@@ -78,7 +77,7 @@ export class PendingChanges<P extends Parked> {
     else setImmediate(wake)
   }
 
-  /** Says that the event loop is about to wait for outcomes; false if there are some already. */
+  /** Sets the sleep flag. Returns false, and clears it again, if outcomes are already available. */
   private sleep(): boolean {
     this.outcomes.sleeping(true)
     if (!this.outcomes.available()) return true
@@ -86,24 +85,24 @@ export class PendingChanges<P extends Parked> {
     return false
   }
 
-  /** Hands every outcome that came to `settle`, which calls `take` for those it is done with. */
+  /** Passes each available outcome to `settle`, which calls `take` for the changes that it has finished. */
   drain(settle: (sequence: number, outcome: number) => void): void {
     const { outcomes, changes } = this
     while (outcomes.next()) {
       const { first, count, outcome } = outcomes
       for (let i = 0; i < count; i++) settle((first + i) | 0, outcome)
     }
-    while (this.oldest !== changes.tail && this.parked[this.oldest & changes.mask] === null)
+    while (this.oldest !== changes.tail && this.slots[this.oldest & changes.mask] === null)
       this.oldest = (this.oldest + 1) | 0
   }
 
   get(sequence: number): P | null {
-    return this.parked[sequence & this.changes.mask]!
+    return this.slots[sequence & this.changes.mask]!
   }
 
-  /** The slot is free again (and used again once all before it are). */
+  /** Frees a slot. It is reused once all earlier slots are free too. */
   take(sequence: number): void {
-    this.parked[sequence & this.changes.mask] = null
+    this.slots[sequence & this.changes.mask] = null
   }
 
   /** Calls `giveUp` once for each change that has waited longer than `waitMs`. */

@@ -1,34 +1,30 @@
-// The buffers between one front end (a UDP worker, the main thread) and the replica thread.
-// Refuses: to know who is at either end.
+// The shared ring buffers between one front end (a UDP worker or the main thread) and the replica thread.
 
 import { changeRingBuffer, ringBuffer } from './ring.ts'
 
 export type ProducerBuffers = {
-  /** `ChangeRing`: changes to commit. */
+  /** A `ChangeRing` of changes to commit. */
   readonly changes: SharedArrayBuffer
-  /** `WordRing`: touches, one word a refreshed peer. */
+  /** A `WordRing` of refreshes, one word per refreshed peer. */
   readonly touches: SharedArrayBuffer
-  /** `OutcomeRing`: what became of the changes. */
+  /** An `OutcomeRing` with the outcomes of the changes. */
   readonly outcomes: SharedArrayBuffer
-  /**
-   * Linux eventfd that wakes a front end that sleeps in poll(2), written with 8 bytes; -1: it sleeps in
-   * Atomics.waitAsync.
-   */
+  /** Linux eventfd that wakes a front end blocked in poll(2), or -1 if it waits with Atomics.waitAsync. */
   readonly eventFd: number
 }
 
 /**
- * `parked`: changes that may wait at once, a power of two; `touches`: refreshes that may wait, a power of
- * two.
+ * Allocates the buffers. The first two arguments are the maximum numbers of pending changes and of queued
+ * refreshes. Both must be powers of two.
  */
-export const producerBuffers = (parked: number, touches: number, eventFd = -1): ProducerBuffers => ({
-  changes: resident(changeRingBuffer(parked)),
-  touches: resident(ringBuffer(touches)),
-  outcomes: resident(ringBuffer(Math.max(4096, parked * 4))),
+export const producerBuffers = (maxPending: number, maxRefreshes: number, eventFd = -1): ProducerBuffers => ({
+  changes: resident(changeRingBuffer(maxPending)),
+  touches: resident(ringBuffer(maxRefreshes)),
+  outcomes: resident(ringBuffer(Math.max(4096, maxPending * 4))),
   eventFd,
 })
 
-/** Rings are gone through from end to end: all of each is used soon, so it is taken now and seen at once. */
+/** Pre-faults a buffer. A ring soon touches all its pages anyway, so the memory shows up at startup. */
 const resident = (buffer: SharedArrayBuffer): SharedArrayBuffer => {
   new Uint8Array(buffer).fill(0)
   return buffer

@@ -1,5 +1,5 @@
-// The second thread of ring.test.ts: takes changes and words, tells an outcome for each, echoes what it saw.
-// Refuses: to be more than a consumer.
+// Consumer thread for ring.test.ts. Drains changes and words, reports outcomes for the changes, and computes
+// checksums of what it read.
 
 import { workerData } from 'node:worker_threads'
 import { APPLIED, OutcomeRing, REFUSED } from './outcome.ts'
@@ -7,29 +7,29 @@ import type { ProducerBuffers } from './producer.ts'
 import { ChangeRing, WordRing } from './ring.ts'
 import { Control } from './state.ts'
 
-export type ThreadOrders = {
+export type ConsumerOptions = {
   readonly producer: ProducerBuffers
   readonly control: SharedArrayBuffer
   readonly changes: number
   readonly words: number
-  /** Sums of what was seen: changes, words. */
+  /** Output: the checksums of the changes and of the words. */
   readonly sums: SharedArrayBuffer
 }
 
-const orders = workerData as ThreadOrders
-const { producer } = orders
-const control = new Control(orders.control)
+const options = workerData as ConsumerOptions
+const { producer } = options
+const control = new Control(options.control)
 const changes = new ChangeRing(producer.changes)
 const touches = new WordRing(producer.touches)
 const outcomes = new OutcomeRing(producer.outcomes)
-const sums = new Int32Array(orders.sums)
+const sums = new Int32Array(options.sums)
 const scratch = new Int32Array(64)
 let seen = 0
 let words = 0
 
-// A thread that only waits in Atomics.waitAsync has nothing that keeps its event loop alive.
+// Atomics.waitAsync alone does not keep the event loop alive.
 const alive = setInterval(() => {}, 60_000)
-while (seen < orders.changes || words < orders.words) {
+while (seen < options.changes || words < options.words) {
   const n = changes.available()
   for (let i = 0; i < n; i++) {
     const at = changes.at(changes.head + i)

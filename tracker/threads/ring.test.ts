@@ -1,5 +1,5 @@
-// The rings between two real threads: nothing lost, nothing twice, order kept, nobody sleeps through a
-// wake-up, positions wrap at 2^32.
+// Tests the ring buffers between two real threads: exactly-once ordered delivery, no lost wakeups, and
+// wraparound at 2^32.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,19 +7,19 @@ import { Worker } from 'node:worker_threads'
 import { APPLIED, OutcomeRing, REFUSED } from './outcome.ts'
 import { producerBuffers } from './producer.ts'
 import { ChangeRing, changeRingBuffer, RECORD_WORDS, ringBuffer, WordRing } from './ring.ts'
-import type { ThreadOrders } from './ring-thread.case.ts'
+import type { ConsumerOptions } from './ring-thread.case.ts'
 import { Control, controlBuffer, SERVING, STOPPING, WAITING } from './state.ts'
 
 const CHANGES = 60_000
 const WORDS = 60_000
 
-test('changes, words and outcomes cross to a second thread and back', async () => {
+test('changes and words reach a second thread, and outcomes come back', async () => {
   const producer = producerBuffers(64, 128)
   const control = controlBuffer()
   const shared = new Control(control)
   const sums = new SharedArrayBuffer(8)
-  const orders: ThreadOrders = { producer, control, changes: CHANGES, words: WORDS, sums }
-  const thread = new Worker(new URL('./ring-thread.case.ts', import.meta.url), { workerData: orders })
+  const options: ConsumerOptions = { producer, control, changes: CHANGES, words: WORDS, sums }
+  const thread = new Worker(new URL('./ring-thread.case.ts', import.meta.url), { workerData: options })
   let over = false
   const ended = new Promise<number>((resolve) => {
     thread.once('exit', (code) => {
@@ -103,7 +103,7 @@ test('positions wrap at 2^32 without a gap', () => {
   assert.equal(ring.available(), 4)
 })
 
-test('a full ring says so, and sizes that are no power of two are refused', () => {
+test('a full ring reports no room, and sizes that are not a power of two are rejected', () => {
   const ring = new WordRing(ringBuffer(4))
   for (let i = 0; i < 4; i++) ring.push(i)
   assert.equal(ring.room(1), 0)
@@ -116,7 +116,7 @@ test('a full ring says so, and sizes that are no power of two are refused', () =
   assert.throws(() => new ChangeRing(changeRingBuffer(6)), RangeError)
 })
 
-test('reads need a lease and a serving state; answers of changes may leave while draining too', () => {
+test('reads need a lease and the serving state; responses to committed changes are also allowed while stopping', () => {
   const control = new Control(controlBuffer())
   control.setLeaseUntil(1000)
   const may = (now: number) => [control.mayAnswer(now), control.mayRelease(now)]

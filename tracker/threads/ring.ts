@@ -1,15 +1,16 @@
-// Single-producer single-consumer rings in shared memory: front end -> replica thread. Refuses: more than one
-// producer or consumer a ring, records that wrap, waiting. Positions only grow (mod 2^32).
+// Single-producer, single-consumer ring buffers in shared memory, between the front ends and the replica
+// thread. Operations never block. Positions only increase (mod 2^32).
 
 /**
- * Words (32 bits) of a control block: 0 head, 16 tail, 32 "consumer sleeps"; each on a cache line of its own.
+ * Size of the control block. Its 32-bit words are the head (0), the tail (16) and the consumer's sleep flag
+ * (32), each on its own cache line.
  */
 const CONTROL_BYTES = 256
 const HEAD = 0
 const TAIL = 16
 const SLEEPING = 32
 
-/** Words a change record takes in the ring; the layout is in swarm/change.ts. */
+/** Size of a change record in words. The layout is in swarm/change.ts. */
 export const RECORD_WORDS = 24
 
 export const ringBuffer = (words: number): SharedArrayBuffer => {
@@ -18,7 +19,8 @@ export const ringBuffer = (words: number): SharedArrayBuffer => {
 }
 
 /**
- * A ring of 32-bit words; the producer publishes its tail once a batch, the consumer its head once a drain.
+ * A ring of 32-bit words. The producer publishes its tail once per batch, and the consumer its head once per
+ * drain.
  */
 export class WordRing {
   declare readonly control: Int32Array<SharedArrayBuffer>
@@ -36,7 +38,10 @@ export class WordRing {
     this.tail = Atomics.load(this.control, TAIL)
   }
 
-  /** Producer: words that fit now. Reads the shared head only when the known room is under `need`. */
+  /**
+   * Producer: returns the number of free words. Reads the shared head only if the cached value shows fewer
+   * than `need`.
+   */
   room(need: number): number {
     let free = this.words.length - ((this.tail - this.headSeen) | 0)
     if (free < need) {
@@ -46,23 +51,23 @@ export class WordRing {
     return free
   }
 
-  /** Producer: one word, not yet visible. The caller has asked `room`. */
+  /** Producer: appends one word without publishing it. Check `room` first. */
   push(word: number): void {
     this.words[this.tail & this.mask] = word
     this.tail = (this.tail + 1) | 0
   }
 
-  /** Producer: makes everything pushed visible. */
+  /** Producer: makes all pushed words visible to the consumer. */
   publish(): void {
     Atomics.store(this.control, TAIL, this.tail)
   }
 
-  /** Consumer: words ready. */
+  /** Consumer: returns the number of readable words. */
   available(): number {
     return (Atomics.load(this.control, TAIL) - this.head) | 0
   }
 
-  /** Consumer: copies up to `max` words to `target` at `at`, frees them, returns how many. */
+  /** Consumer: moves up to `max` words to `target` at `at`. Returns their number. */
   drain(target: Int32Array, at: number, max: number): number {
     let n = this.available()
     if (n > max) n = max
@@ -75,31 +80,33 @@ export class WordRing {
     return n
   }
 
-  /** Consumer: says that it is about to sleep (check `available` once more afterwards). */
+  /** Consumer: sets or clears the sleep flag. After setting it, check `available` once more. */
   sleeping(yes: boolean): void {
     Atomics.store(this.control, SLEEPING, yes ? 1 : 0)
   }
 
-  /** Producer: true once when the consumer sleeps; the caller then wakes it. */
+  /**
+   * Producer: clears the sleep flag and returns true if it was set. The caller must then wake the consumer.
+   */
   takeSleeper(): boolean {
     return Atomics.load(this.control, SLEEPING) === 1 && Atomics.exchange(this.control, SLEEPING, 0) === 1
   }
 }
 
 /**
- * Change records from one front end to the replica thread. Record n (n counts from 0, mod 2^32) lies at slot
- * n & mask and stays readable by the producer until the producer itself frees it, which it does when the
- * outcome came: so a parked request needs no copy, and its sequence number is its place.
+ * A ring of change records from one front end to the replica thread. Record n (mod 2^32) is in slot n & mask.
+ * The producer owns the slot until the outcome arrives, so a pending request needs no copy and is addressed
+ * by its sequence number.
  */
 export class ChangeRing {
   declare readonly control: Int32Array<SharedArrayBuffer>
   declare readonly words: Int32Array<SharedArrayBuffer>
-  /** Slots, a power of two: the most changes that may be parked at once by this front end. */
+  /** Number of slots, a power of two. It limits this front end's pending changes. */
   declare readonly slots: number
   declare readonly mask: number
-  /** Consumer's next sequence number. */
+  /** The consumer's next sequence number. */
   head = 0
-  /** Producer's next sequence number. */
+  /** The producer's next sequence number. */
   tail = 0
 
   constructor(buffer: SharedArrayBuffer) {
@@ -112,28 +119,28 @@ export class ChangeRing {
     this.tail = Atomics.load(this.control, TAIL)
   }
 
-  /** Word offset of record `sequence`. */
+  /** Returns the word offset of record `sequence`. */
   at(sequence: number): number {
     return (sequence & this.mask) * RECORD_WORDS
   }
 
-  /** Producer: makes every record before `tail` visible. */
+  /** Producer: makes all records before `tail` visible to the consumer. */
   publish(): void {
     Atomics.store(this.control, TAIL, this.tail)
   }
 
-  /** Consumer: records ready. */
+  /** Consumer: returns the number of readable records. */
   available(): number {
     return (Atomics.load(this.control, TAIL) - this.head) | 0
   }
 
-  /** Consumer: `n` records were taken (the producer still owns their slots). */
+  /** Consumer: marks `n` records as read. The producer still owns their slots. */
   take(n: number): void {
     this.head = (this.head + n) | 0
     Atomics.store(this.control, HEAD, this.head)
   }
 }
 
-/** Buffer of a `ChangeRing` with room for `slots` parked changes (a power of two). */
+/** Allocates the buffer of a `ChangeRing`. `slots` must be a power of two. */
 export const changeRingBuffer = (slots: number): SharedArrayBuffer =>
   new SharedArrayBuffer(CONTROL_BYTES + slots * RECORD_WORDS * 4)

@@ -1,49 +1,49 @@
-// The few words every thread of a replica reads: may we answer, which time is it, with which limits.
-// One writer a word (named beside it). Refuses: anything that belongs to a swarm; that lies in the store.
+// Control words in shared memory that all threads of a replica read: serving state, lease, announce interval
+// and wakeup flags. Each word has one writer, named at its setter.
 
-/** Where the replica stands. */
+/** Replica state: not serving yet. */
 export const STARTING = 0
-/** A lease holds: refreshes and scrapes are answered. */
+/** Replica state: it holds a lease and serves refreshes and scrapes. */
 export const SERVING = 1
-/** No leader or no lease: requests wait. */
+/** Replica state: there is no leader or no lease, so requests wait. */
 export const WAITING = 2
-/** Draining before the end: parked requests are answered, new ones are not taken. */
+/** Replica state: shutting down. Pending requests get their responses, but new ones are not accepted. */
 export const STOPPING = 3
 
-/** Word offsets (32-bit words) in the control buffer. */
+/** Offsets of the 32-bit words in the control buffer. */
 const STATE = 0
 const INTERVAL_SECONDS = 1
 const ID_GRACE_WINDOWS = 2
 const DISK_FULL = 3
 const REPLICA_SLEEPS = 16
-const LEASE_UNTIL_MS = 8 // as a float64: word 8..9
+const LEASE_UNTIL_MS = 8 // a float64 in words 8 and 9
 const PAUSED = 24
-/** Which of this member's reigns is now; 0: it does not lead. */
-const REIGN = 20
-/** Two float64 for each of the last reigns: since when it lasts, and until when its lease holds. */
-const REIGNS = 32
-const REIGNS_KEPT = 4
+/** Number of this member's current leadership period, or 0 if it is not the leader. */
+const TENURE = 20
+/** Two float64 values for each recent leadership period: its start time and its lease expiry. */
+const TENURES = 32
+const TENURES_KEPT = 4
 
 export const controlBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024)
 
-/** Milliseconds of the machine's monotonic clock, the same in every thread of the process. */
+/** Returns the machine's monotonic clock in milliseconds. It is the same in all threads. */
 export const monotonicMs = (): number => Number(process.hrtime.bigint() / 1000n) / 1000
 
-/** Place of a reign's two floats. */
-const reignAt = (reign: number): number => REIGNS / 2 + (reign % REIGNS_KEPT) * 2
+/** Returns the index of a leadership period's two floats. */
+const tenureAt = (tenure: number): number => TENURES / 2 + (tenure % TENURES_KEPT) * 2
 
 export class Control {
   private readonly words: Int32Array<SharedArrayBuffer>
   private readonly floats: Float64Array<SharedArrayBuffer>
-  /** Of the replica thread: reigns so far. */
-  private reigns = 0
+  /** Number of leadership periods so far. Used only by the replica thread. */
+  private tenures = 0
 
   constructor(buffer: SharedArrayBuffer) {
     this.words = new Int32Array(buffer)
     this.floats = new Float64Array(buffer)
   }
 
-  /** Replica thread. */
+  /** Sets the replica state (replica thread only). */
   setState(state: number): void {
     Atomics.store(this.words, STATE, state)
   }
@@ -52,18 +52,23 @@ export class Control {
     return Atomics.load(this.words, STATE)
   }
 
-  /** Replica thread: the lease holds while `monotonicMs()` is below this (Infinity for a Raft of one). */
+  /**
+   * Sets the lease expiry on the `monotonicMs()` clock, or Infinity for a single voter (replica thread only).
+   */
   setLeaseUntil(ms: number): void {
     this.floats[LEASE_UNTIL_MS / 2] = ms
   }
 
-  /** May a refresh or a scrape be answered now? Tested before every send of a batch. */
+  /**
+   * Returns true if refreshes and scrapes may be served now. Checked before each batch of responses is sent.
+   */
   mayAnswer(nowMs: number): boolean {
     return Atomics.load(this.words, STATE) === SERVING && nowMs < this.floats[LEASE_UNTIL_MS / 2]!
   }
 
   /**
-   * May the answer of a committed change leave now? As `mayAnswer`, and while draining before the end too.
+   * Returns true if the response to a committed change may be sent now. Unlike `mayAnswer`, this also holds
+   * while stopping.
    */
   mayRelease(nowMs: number): boolean {
     const state = Atomics.load(this.words, STATE)
@@ -71,38 +76,39 @@ export class Control {
   }
 
   /**
-   * Replica thread: since when this member leads (Infinity: it does not), and until when its lease holds.
-   * Each reign has words of its own: a reader never sees one's beginning with another's lease.
+   * Sets the start of this member's leadership (Infinity if it does not lead) and its lease expiry (replica
+   * thread only). Each period has its own slot, so a reader never combines one period's start with another's
+   * lease.
    */
   setReign(sinceMs: number, untilMs: number): void {
     const { words, floats } = this
-    const reign = Atomics.load(words, REIGN)
-    const at = reignAt(reign)
-    if (reign !== 0 && floats[at] === sinceMs) {
+    const tenure = Atomics.load(words, TENURE)
+    const at = tenureAt(tenure)
+    if (tenure !== 0 && floats[at] === sinceMs) {
       floats[at + 1] = untilMs
       return
     }
-    if (reign !== 0) {
-      Atomics.store(words, REIGN, 0)
+    if (tenure !== 0) {
+      Atomics.store(words, TENURE, 0)
       floats[at + 1] = Number.NEGATIVE_INFINITY
     }
     if (sinceMs === Number.POSITIVE_INFINITY) return
-    this.reigns++
-    floats[reignAt(this.reigns)] = sinceMs
-    floats[reignAt(this.reigns) + 1] = untilMs
-    Atomics.store(words, REIGN, this.reigns)
+    this.tenures++
+    floats[tenureAt(this.tenures)] = sinceMs
+    floats[tenureAt(this.tenures) + 1] = untilMs
+    Atomics.store(words, TENURE, this.tenures)
   }
 
-  /** Since when this member leads, if its lease holds now; Infinity: it does not lead, or not for certain. */
+  /** Returns the start of this member's leadership if its lease is valid now, otherwise Infinity. */
   leadsSince(nowMs: number): number {
     const { words, floats } = this
-    const reign = Atomics.load(words, REIGN)
-    if (reign === 0) return Number.POSITIVE_INFINITY
-    const at = reignAt(reign)
+    const tenure = Atomics.load(words, TENURE)
+    if (tenure === 0) return Number.POSITIVE_INFINITY
+    const at = tenureAt(tenure)
     return nowMs < floats[at + 1]! ? floats[at]! : Number.POSITIVE_INFINITY
   }
 
-  /** Main thread: the announce interval handed out now, seconds, before jitter. */
+  /** Sets the current announce interval, before jitter (main thread only). */
   setIntervalSeconds(seconds: number): void {
     Atomics.store(this.words, INTERVAL_SECONDS, seconds)
   }
@@ -111,7 +117,7 @@ export class Control {
     return Atomics.load(this.words, INTERVAL_SECONDS)
   }
 
-  /** Main thread: older windows whose connection IDs are still taken, beyond the previous one. */
+  /** Sets how many windows before the previous one still have valid connection IDs (main thread only). */
   setIdGraceWindows(windows: number): void {
     Atomics.store(this.words, ID_GRACE_WINDOWS, windows)
   }
@@ -120,7 +126,9 @@ export class Control {
     return Atomics.load(this.words, ID_GRACE_WINDOWS)
   }
 
-  /** Replica thread: the store takes no more changes (disk full or failed); they are refused at once. */
+  /**
+   * Sets whether the disk is full or failing, so that changes are rejected immediately (replica thread only).
+   */
   setDiskFull(full: boolean): void {
     Atomics.store(this.words, DISK_FULL, full ? 1 : 0)
   }
@@ -130,30 +138,30 @@ export class Control {
   }
 
   /**
-   * Replica thread: about to sleep on the returned wait; look at the rings once more between this and
-   * awaiting.
+   * Sets the sleep flag and returns the wait (replica thread only). Check the rings once more before awaiting
+   * it.
    */
   sleepReplica(timeoutMs: number): { async: boolean; value: Promise<string> | string } {
     Atomics.store(this.words, REPLICA_SLEEPS, 1)
     return Atomics.waitAsync(this.words, REPLICA_SLEEPS, 1, timeoutMs)
   }
 
-  /** Replica thread: awake; producers need not wake it. */
+  /** Clears the sleep flag, so that producers skip the wakeup (replica thread only). */
   replicaAwake(): void {
     Atomics.store(this.words, REPLICA_SLEEPS, 0)
   }
 
-  /** Replica thread: stands still for so long, or until `goOn`. */
+  /** Blocks the replica thread for `forMs`, or until `goOn` is called. */
   pause(forMs: number): void {
     Atomics.wait(this.words, PAUSED, 0, forMs)
   }
 
-  /** Any other thread. */
+  /** Ends a pause. Called from another thread. */
   goOn(): void {
     Atomics.notify(this.words, PAUSED)
   }
 
-  /** Front end, after publishing to a ring: wakes the replica thread if it sleeps. */
+  /** Wakes the replica thread if it is asleep. A front end calls this after publishing to a ring. */
   wakeReplica(): void {
     if (
       Atomics.load(this.words, REPLICA_SLEEPS) === 1 &&

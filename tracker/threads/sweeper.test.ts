@@ -1,10 +1,10 @@
-// A front end without clients hardly wakes, and its first client finds it as if it had never slowed down.
+// Tests that a front end without clients rarely wakes, and returns to its normal rate when a client arrives.
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { Sweeper } from './sweeper.ts'
 
-function swept(t: TestContext) {
+function setUp(t: TestContext) {
   t.mock.timers.enable({ apis: ['setInterval'] })
   const seen = { clients: 0, sweeps: 0 }
   const sweeper = new Sweeper(50, () => {
@@ -19,8 +19,8 @@ function swept(t: TestContext) {
   return { seen, sweeper, sweepsIn }
 }
 
-test('it sweeps often for as long as anybody is there and a second more, then once a second', (t) => {
-  const { seen, sweepsIn } = swept(t)
+test('sweeps at the normal rate until a second after the last client, then once per second', (t) => {
+  const { seen, sweepsIn } = setUp(t)
   seen.clients = 1
   assert.equal(sweepsIn(3000), 60)
   seen.clients = 0
@@ -29,8 +29,8 @@ test('it sweeps often for as long as anybody is there and a second more, then on
   assert.deepEqual([sweepsIn(1000), sweepsIn(1000)], [1, 20])
 })
 
-test('who wakes it has a sweep at once, and only the first one', (t) => {
-  const { seen, sweeper, sweepsIn } = swept(t)
+test('only the first wake of an idle sweeper sweeps immediately', (t) => {
+  const { seen, sweeper, sweepsIn } = setUp(t)
   sweepsIn(1500)
   seen.sweeps = 0
   sweeper.wake()
@@ -39,8 +39,8 @@ test('who wakes it has a sweep at once, and only the first one', (t) => {
   assert.equal(sweepsIn(500), 10)
 })
 
-test('one that has stopped is not woken', (t) => {
-  const { sweeper, sweepsIn } = swept(t)
+test('wake has no effect after stop', (t) => {
+  const { sweeper, sweepsIn } = setUp(t)
   sweepsIn(1500)
   sweeper.stop()
   sweeper.wake()

@@ -1,7 +1,7 @@
-// A front end's regular look at its clients: often while it has any, once a second while it has none, since
-// waking up is all that a front end without clients costs. Refuses: to know what a sweep does.
+// Runs a front end's periodic sweep over its clients. Without clients it slows to once per second, because
+// wakeups are the only cost of an idle front end.
 
-/** Between sweeps while nobody is there, and how long after the last one that begins, milliseconds. */
+/** Sweep interval while idle, and the time without clients after which the sweeper becomes idle. */
 const IDLE_MS = 1000
 
 export class Sweeper {
@@ -9,19 +9,21 @@ export class Sweeper {
   private readonly sweep: () => boolean
   private timer: NodeJS.Timeout | undefined
   private idle = false
-  /** Sweeps since one found anybody. */
-  private vain = 0
+  /** Number of consecutive sweeps that found no clients. */
+  private emptySweeps = 0
 
-  /** `sweep` says whether anybody is there. Its timer keeps no process alive. */
+  /** `sweep` returns true if there are clients. The timer does not keep the process alive. */
   constructor(everyMs: number, sweep: () => boolean) {
     this.everyMs = everyMs
     this.sweep = sweep
     this.pace(false)
   }
 
-  /** Somebody has come: what sweeps keep fresh is so before this returns. */
+  /**
+   * Called when a client arrives. If the sweeper is idle, it sweeps immediately and resumes the normal rate.
+   */
   wake(): void {
-    this.vain = 0
+    this.emptySweeps = 0
     if (!this.idle) return
     this.pace(false)
     this.sweep()
@@ -39,8 +41,8 @@ export class Sweeper {
   }
 
   private tick(): void {
-    this.vain = this.sweep() ? 0 : this.vain + 1
-    const idle = this.vain * this.everyMs >= IDLE_MS
+    this.emptySweeps = this.sweep() ? 0 : this.emptySweeps + 1
+    const idle = this.emptySweeps * this.everyMs >= IDLE_MS
     if (idle !== this.idle) this.pace(idle)
   }
 }

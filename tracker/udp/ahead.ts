@@ -1,26 +1,27 @@
-// Which announces a worker is about to answer, told to swarm/read-ahead.ts: datagrams that have come, or
-// changes that are applied. Refuses: to judge them; whoever was not read ahead for is answered all the same.
+// Passes the announces that a UDP worker is about to process to the prefetcher (swarm/read-ahead.ts). They
+// are either received datagrams or committed changes. Announces that were not prefetched are processed
+// normally.
 
 import * as wire from '@skep/wire/udp-tracker.ts'
 import type { Announcer } from '../swarm/announce.ts'
 import { IPV6, SEEDER, WORD_ADDRESS, WORD_HASH } from '../swarm/change.ts'
-import { AHEAD_MOST, ReadAhead } from '../swarm/read-ahead.ts'
+import { MAX_PREFETCH_BATCH, ReadAhead } from '../swarm/read-ahead.ts'
 import type { Store } from '../swarm/store.ts'
 import type { ChangeRing } from '../threads/ring.ts'
 import { ADDRESS_WORDS, type Inbox } from './slots.ts'
 import { ANNOUNCE } from './words.ts'
 
 const { ANNOUNCE_BYTES } = wire
-/** Announces of a batch for which it pays. */
-const LEAST = 4
-const MASK = AHEAD_MOST - 1
+/** Minimum batch size for which prefetching pays off. */
+const MIN_BATCH = 4
+const MASK = MAX_PREFETCH_BATCH - 1
 
-export class Ahead {
+export class UdpPrefetcher {
   declare private readonly announcer: Announcer
   declare private readonly ring: ChangeRing
   declare private readonly reader: ReadAhead
-  /** By slot of the inbox or the ring: drawn for its answer; 0: nothing was read ahead. */
-  private readonly lots = new Int32Array(AHEAD_MOST)
+  /** By inbox or ring slot, the random number drawn for its peer selection, or 0 if it was not prefetched. */
+  private readonly lots = new Int32Array(MAX_PREFETCH_BATCH)
 
   constructor(parts: { store: Store; announcer: Announcer; ring: ChangeRing }) {
     this.announcer = parts.announcer
@@ -28,10 +29,13 @@ export class Ahead {
     this.reader = new ReadAhead(parts.store)
   }
 
-  /** n datagrams from slot `first` on. Those with an event go to the log before they look at the table. */
+  /**
+   * Prefetches for `n` datagrams from slot `first`. Skips announces with an event, which go to the log
+   * without reading the table.
+   */
   ofDatagrams({ words, strideWords, lengths, from, family }: Inbox, first: number, n: number): void {
-    if (n < LEAST) return
-    for (let i = first, end = first + Math.min(n, AHEAD_MOST); i < end; i++) {
+    if (n < MIN_BATCH) return
+    for (let i = first, end = first + Math.min(n, MAX_PREFETCH_BATCH); i < end; i++) {
       const w = i * strideWords
       if (lengths[i * 16 + 14]! < ANNOUNCE_BYTES || words[w + 2] !== ANNOUNCE || words[w + 20] !== 0) continue
       const seeder = (words[w + 16]! | words[w + 17]!) === 0 ? SEEDER : 0
@@ -41,11 +45,11 @@ export class Ahead {
     this.reader.forAnswers()
   }
 
-  /** n changes from sequence number `first` on, as far as they make one batch. */
+  /** Prefetches for `n` changes from sequence number `first`, up to the maximum batch size. */
   ofChanges(first: number, n: number): void {
-    if (n < LEAST) return
+    if (n < MIN_BATCH) return
     const { words } = this.ring
-    for (let j = 0; j < Math.min(n, AHEAD_MOST); j++) {
+    for (let j = 0; j < Math.min(n, MAX_PREFETCH_BATCH); j++) {
       const i = (first + j) | 0
       const at = this.ring.at(i)
       this.reader.note(i & MASK, words, at + WORD_HASH, words[at + WORD_ADDRESS]!, words[at]!, this.draw(i))
@@ -59,7 +63,7 @@ export class Ahead {
     return lot
   }
 
-  /** The announce in this slot is answered next. */
+  /** Passes the prefetch hints of this slot to the announcer. Call right before processing it. */
   take(slot: number): void {
     const { announcer, lots } = this
     const lot = lots[slot & MASK]!

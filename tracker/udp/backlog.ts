@@ -1,25 +1,35 @@
-// Datagrams of those who send much, set aside so that everybody else is served first: a ring of words in
-// order of arrival. The more somebody sends the less of it is open to him, so where it fills, those who send
-// most are dropped first, and only as many as do not fit. Refuses: to know who sends how much; to allocate.
+// A FIFO ring that defers the datagrams of heavy senders, so that other clients are served first. The higher
+// a sender's request count ("level"), the less of the ring it may use. When the ring fills, the heaviest
+// senders are therefore dropped first, and only as far as necessary.
 //
-// An entry: when it came, the datagram's bytes, its address slot, control slot and way (slots.ts), its words.
+// An entry holds the arrival time, the datagram's length, its address, control and route slots (slots.ts),
+// and its payload.
 
 import { ADDRESS_WORDS, type Inbox } from './slots.ts'
 
-/** 4 MiB, some 25,000 announces; memory is taken only as far as it was ever filled. A power of two. */
+/**
+ * Ring size in words, a power of two. That is 4 MiB, or about 25,000 announces. Pages are committed only when
+ * they are first used.
+ */
 const WORDS = 1 << 20
-/** Each doubling of a sender's level closes so many words to him: half of all at a level of a million. */
+/**
+ * Each doubling of a sender's level denies it this many words. At a level of one million, it may use half of
+ * the ring.
+ */
 const OCTAVE_WORDS = WORDS / 40
 
 export class Backlog {
-  /** Made when it is first needed. */
+  /** Allocated on first use. */
   private words = new Int32Array(0)
   private head = 0
   private used = 0
-  /** Datagrams in it. */
+  /** Number of queued datagrams. */
   count = 0
 
-  /** Keeps datagram i of a sender with this level, at least 1; false: there is no room for such a one. */
+  /**
+   * Queues datagram `i` from a sender with the given level, which is at least 1. Returns false if there is no
+   * space for that level.
+   */
   push(inbox: Inbox, i: number, level: number, nowMs: number): boolean {
     if (this.used > WORDS - (32 - Math.clz32(level)) * OCTAVE_WORDS) return false
     const { lengths, controlWords, wayWords } = inbox
@@ -34,7 +44,10 @@ export class Backlog {
     return true
   }
 
-  /** The oldest becomes datagram i of the inbox that it came from. Returns how long it has waited, ms. */
+  /**
+   * Moves the oldest datagram into slot `i` of the inbox that it came from. Returns its waiting time in
+   * milliseconds.
+   */
   shift(inbox: Inbox, i: number, nowMs: number): number {
     const waitedMs = (nowMs - this.words[this.head++]!) | 0
     this.used--
@@ -44,7 +57,7 @@ export class Backlog {
     this.take(inbox.control, i * controlWords, controlWords)
     this.take(inbox.ways, i * wayWords, wayWords)
     this.take(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
-    // Its front is in the cache.
+    // Restart at the front, which is likely to be in the cache.
     if (--this.count === 0) this.head = 0
     return waitedMs
   }

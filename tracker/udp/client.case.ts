@@ -1,5 +1,5 @@
-// A BEP 15 client for tests: one socket, requests by transaction ID. Refuses: to repeat a request; a test
-// that loses one shall see it.
+// A BEP 15 client for tests, with one socket and requests matched by transaction ID. It never retransmits, so
+// a test notices every lost datagram.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { type Answer, decodeAnswer, EVENT_STARTED, encodeRequest } from '@skep/wire/udp-tracker.ts'
@@ -15,36 +15,37 @@ export type AnnounceFields = {
   readonly urlData?: Uint8Array
 }
 
-/** A fixed info_hash or peer_id from a number. */
+/** Returns a deterministic info_hash or peer_id for a number. */
 export const hash20 = (n: number): Uint8Array =>
   new Uint8Array(20).map((_, i) => (i < 4 ? n >>> (8 * i) : n * 31 + i * 7))
 
 export class TestClient {
   readonly family: 4 | 6
   connectionId = 0n
-  /** Datagrams nobody waited for. */
+  /** Received datagrams that matched no pending request. */
   readonly strays: Uint8Array[] = []
   private readonly socket: Socket
   private transaction = Math.floor(Math.random() * 2 ** 31)
-  private readonly waiting = new Map<number, (answer: Answer) => void>()
+  private readonly waiting = new Map<number, (response: Answer) => void>()
 
   private constructor(socket: Socket, host: string) {
     this.socket = socket
     this.family = host.includes(':') ? 6 : 4
     socket.on('message', (data) => {
-      const answer = decodeAnswer(data, this.family)
-      const taken = answer.kind === 'refused' ? undefined : this.waiting.get(answer.transactionId)
-      if (taken === undefined || answer.kind === 'refused') {
+      const response = decodeAnswer(data, this.family)
+      const taken = response.kind === 'refused' ? undefined : this.waiting.get(response.transactionId)
+      if (taken === undefined || response.kind === 'refused') {
         this.strays.push(data)
         return
       }
-      this.waiting.delete(answer.transactionId)
-      taken(answer)
+      this.waiting.delete(response.transactionId)
+      taken(response)
     })
   }
 
   /**
-   * `from`: the client's own address. The socket is connected, so answers from another address are not seen.
+   * Opens a client, optionally bound to the local address `from`. The socket is connected, so responses from
+   * another address are not received.
    */
   static async open(host: string, port: number, from?: string): Promise<TestClient> {
     const socket = createSocket(host.includes(':') ? 'udp6' : 'udp4')
@@ -63,7 +64,7 @@ export class TestClient {
     this.socket.send(bytes)
   }
 
-  /** Resolves with the answer to this transaction. */
+  /** Resolves with the response to this transaction. */
   expect(transactionId: number): Promise<Answer> {
     return new Promise((resolve) => this.waiting.set(transactionId, resolve))
   }
@@ -74,16 +75,16 @@ export class TestClient {
   }
 
   ask(bytes: Uint8Array, transactionId: number): Promise<Answer> {
-    const answer = this.expect(transactionId)
+    const response = this.expect(transactionId)
     this.sendRaw(bytes)
-    return answer
+    return response
   }
 
   async connect(): Promise<this> {
     const transactionId = this.nextTransaction()
-    const answer = await this.ask(encodeRequest({ kind: 'connect', transactionId }), transactionId)
-    if (answer.kind !== 'connect') throw new Error(`connect was answered with ${answer.kind}`)
-    this.connectionId = answer.connectionId
+    const response = await this.ask(encodeRequest({ kind: 'connect', transactionId }), transactionId)
+    if (response.kind !== 'connect') throw new Error(`connect was answered with ${response.kind}`)
+    this.connectionId = response.connectionId
     return this
   }
 
@@ -120,8 +121,8 @@ export class TestClient {
   }
 
   /**
-   * Nothing sent before this is still unanswered: a connect is answered, and datagrams of one socket keep
-   * order.
+   * True if no earlier request gets a response. It sends a connect and waits for that response, relying on
+   * datagrams of one socket staying in order.
    */
   async silence(): Promise<boolean> {
     const before = this.strays.length

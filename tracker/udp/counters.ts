@@ -1,104 +1,107 @@
-// What a UDP worker counts, by name, in shared memory: the worker writes, the main thread reads for /metrics.
-// Refuses: labels, histograms, counts of the swarm table (those are in the store).
+// Counters of a UDP worker, in shared memory. The worker writes them, and the main thread reads them for
+// /metrics.
 
-/** Every counter, in the order it lies in the buffer. All only grow, except those that end in Now. */
+/** All counters, in buffer order. Names that end in `Now` are gauges, and the others only increase. */
 export const UDP_COUNTERS = [
-  /** Datagrams that arrived. */
+  /** Datagrams received. */
   'received',
-  /** Datagrams handed to the kernel. */
+  /** Responses passed to the kernel. */
   'answered',
   'connects',
   'announces',
   'scrapes',
-  /** Error answers. */
+  /** Error responses. */
   'errors',
-  /** Under 16 bytes: silence. */
+  /** Datagrams shorter than 16 bytes. Dropped. */
   'tooShort',
-  /** A connect without BEP 15's protocol_id: silence. */
+  /** Connect requests without the BEP 15 protocol_id. Dropped. */
   'badMagic',
-  /** A connection ID that is not ours, not this address's, or too old: silence. */
+  /** Requests whose connection ID is invalid, expired or for another address. Dropped. */
   'badConnectionId',
-  /** Proven requests that are cut short: error answer. */
+  /** Truncated requests with a valid connection ID. They get an error response. */
   'malformed',
-  /** Proven requests with an action that BEP 15 does not know: error answer. */
+  /** Requests with a valid connection ID and an unknown action. They get an error response. */
   'badAction',
-  /** Announces of an info_hash that the access lists forbid: error answer. */
+  /** Announces for an info_hash that the access lists forbid. They get an error response. */
   'denied',
-  /** Announces and scrapes without a ticket where one is needed, or with none that is valid: error answer. */
+  /** Announces and scrapes with a missing or invalid passkey. They get an error response. */
   'refusedTicket',
   /**
-   * Announces from an address that may not be a peer: no peer can have it, or it is private while the cluster
-   * refuses those. Error answer.
+   * Announces from a bogon address, or from a private one while those are disabled. They get an error
+   * response.
    */
   'refusedAddress',
-  /**
-   * Announces from addresses that no peer on the Internet has: private, loopback, link-local, not to be
-   * routed.
-   */
+  /** Announces from non-public addresses: private, loopback, link-local or unroutable. */
   'privateAnnounces',
-  /** Refreshes handed to the replica thread. */
+  /** Refreshes passed to the replica thread. */
   'touches',
-  /** Refreshes it could not take: the peer lives on by its next announce. */
+  /** Refreshes dropped because the ring was full. The peer's next announce makes up for them. */
   'touchesDropped',
-  /** Announces that wait for their change to be committed, since start. */
+  /** Announces that waited for their change to be committed. */
   'parked',
-  /** Of those: answered. */
+  /** Waiting announces that were committed and got a response. */
   'committed',
-  /** Of those: refused, error answer. */
+  /** Waiting announces whose change was rejected. They get an error response. */
   'refused',
-  /** Of those: outcome unknown, silence. */
+  /** Waiting announces whose outcome is unknown. They get no response. */
   'unknown',
-  /** Of those: outcome came after `parkForMs`, silence. */
+  /** Waiting announces whose outcome arrived after `parkForMs`. They get no response. */
   'late',
-  /** Announces dropped because as many are parked as may be. */
+  /** Announces dropped because too many were waiting for a commit. */
   'parkedFull',
-  /** Requests that wait for a leader, since start. */
+  /** Requests that waited for a leader. */
   'waited',
-  /** Requests dropped because as many wait for a leader as may. */
+  /** Requests dropped because too many were waiting for a leader. */
   'waitingFull',
-  /** Requests dropped because no leader came within `parkForMs`. */
+  /** Requests dropped because no leader appeared within `parkForMs`. */
   'waitingLate',
-  /** Answers dropped because the lease ran out between decision and sending. */
+  /** Responses dropped because the lease expired between building and sending them. */
   'leaseLost',
-  /** Announces whose swarm was rewritten at every look; they go the way of a change. */
+  /** Announces whose swarm changed during every read attempt. They are treated as changes. */
   'busySwarms',
-  /** Datagrams the kernel would not send, by an error of that one datagram. */
+  /** Responses that the kernel rejected with an error specific to that datagram. */
   'sendErrors',
-  /** Answers dropped because the socket's send buffer was full. */
+  /** Responses dropped because the socket's send buffer was full. */
   'sendDropped',
-  /** Datagrams the kernel dropped because the receive buffer was full (or, without native sockets, ours). */
+  /** Datagrams dropped because the kernel's receive buffer (or, without native sockets, our own) was full. */
   'socketDrops',
-  /** System calls that received something. */
+  /** System calls that received at least one datagram. */
   'batches',
-  /** Times the worker slept. */
+  /** Number of times that the worker slept. */
   'sleeps',
-  /** Datagrams that proxies brought for others. */
+  /** Datagrams that proxies forwarded for clients. */
   'proxied',
-  /** Datagrams to the port for proxies from addresses that are not trusted: silence. */
+  /** Datagrams to the proxy port from untrusted addresses. Dropped. */
   'proxiedUntrusted',
-  /** Datagrams of proxies whose header cannot be read or does not say what it must: silence. */
+  /** Datagrams from proxies with a malformed or incomplete PROXY header. Dropped. */
   'proxiedMalformed',
-  /** Datagrams to the group that another replica answers, being the leader: silence. */
+  /**
+   * Datagrams to the multicast group while another replica is the leader, which responds to them. Dropped.
+   */
   'groupElsewhere',
   /**
-   * Datagrams to the group that arrived before this replica led: silence, a former leader may have answered.
+   * Datagrams to the multicast group that arrived before this replica became leader. Dropped, because the
+   * previous leader may have responded.
    */
   'groupBefore',
-  /** Requests for peers that are known by BEP 14 only, and may not be taken: silence. */
+  /** Requests for peers found by Local Service Discovery (BEP 14) that may not be added. Dropped. */
   'localRefused',
-  /** Datagrams from networks that are denied: silence. */
+  /** Datagrams from denied networks. Dropped. */
   'deniedNetwork',
-  /** Datagrams of those who send much that waited until others were answered. */
+  /** Datagrams from heavy senders that were deferred until other clients had been served. */
   'servedLast',
-  /** Datagrams of those who send most that found no room to wait, or waited for a second: silence. */
+  /**
+   * Datagrams from the heaviest senders that did not fit into the backlog or waited there for a second.
+   * Dropped.
+   */
   'overBudget',
-  /** Changes of who asks for most, while there are too many: answered from the table, and not stored. */
+  /** Rate-limited changes. They get a response from the table but are not stored. */
   'notStored',
-  /** Queues of an interface that are served by AF_XDP. */
+  /** Number of interface queues served by AF_XDP. */
   'xdpQueuesNow',
-  /** Announces parked at this moment. */
+  /** Announces currently waiting for a commit. */
   'parkedNow',
-  /** Requests that wait for a leader at this moment. */
+  /** Requests currently waiting for a leader. */
   'waitingNow',
 ] as const
 export type UdpCounter = (typeof UDP_COUNTERS)[number]
@@ -106,7 +109,7 @@ export type UdpCounter = (typeof UDP_COUNTERS)[number]
 const INDEX = Object.fromEntries(UDP_COUNTERS.map((name, i) => [name, i])) as Record<UdpCounter, number>
 
 export const RECEIVED = INDEX.received
-export const ANSWERED = INDEX.answered
+export const RESPONSES = INDEX.answered
 export const CONNECTS = INDEX.connects
 export const ANNOUNCES = INDEX.announces
 export const SCRAPES = INDEX.scrapes
@@ -117,20 +120,20 @@ export const BAD_CONNECTION_ID = INDEX.badConnectionId
 export const MALFORMED = INDEX.malformed
 export const BAD_ACTION = INDEX.badAction
 export const DENIALS = INDEX.denied
-export const REFUSED_TICKET = INDEX.refusedTicket
+export const REJECTED_PASSKEY = INDEX.refusedTicket
 export const REFUSED_ADDRESS = INDEX.refusedAddress
 export const PRIVATE_ANNOUNCES = INDEX.privateAnnounces
-export const TOUCHES = INDEX.touches
-export const TOUCHES_DROPPED = INDEX.touchesDropped
-export const PARKED = INDEX.parked
+export const REFRESHES_QUEUED = INDEX.touches
+export const REFRESHES_DROPPED = INDEX.touchesDropped
+export const COMMITS_AWAITED = INDEX.parked
 export const COMMITTED = INDEX.committed
 export const REFUSALS = INDEX.refused
 export const UNKNOWNS = INDEX.unknown
-export const LATE = INDEX.late
-export const PARKED_FULL = INDEX.parkedFull
+export const COMMIT_TIMEOUTS = INDEX.late
+export const PENDING_FULL = INDEX.parkedFull
 export const WAITED = INDEX.waited
 export const WAITING_FULL = INDEX.waitingFull
-export const WAITING_LATE = INDEX.waitingLate
+export const WAITING_TIMEOUTS = INDEX.waitingLate
 export const LEASE_LOST = INDEX.leaseLost
 export const BUSY_SWARMS = INDEX.busySwarms
 export const SEND_ERRORS = INDEX.sendErrors
@@ -149,16 +152,19 @@ export const SERVED_LAST = INDEX.servedLast
 export const OVER_BUDGET = INDEX.overBudget
 export const NOT_STORED = INDEX.notStored
 export const XDP_QUEUES_NOW = INDEX.xdpQueuesNow
-export const PARKED_NOW = INDEX.parkedNow
+export const PENDING_NOW = INDEX.parkedNow
 export const WAITING_NOW = INDEX.waitingNow
 
-/** One float64 a counter: exact to 2^53, written by one thread, aligned, so never seen half-written. */
+/**
+ * One float64 per counter, exact up to 2^53. Each is aligned and has a single writer, so reads are never
+ * torn.
+ */
 export type Counts = Float64Array<SharedArrayBuffer>
 
 export const counterBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(UDP_COUNTERS.length * 8)
 export const countsOf = (buffer: SharedArrayBuffer): Counts => new Float64Array(buffer)
 
-/** The sum over all workers, by name. */
+/** Returns each counter summed over all workers. */
 export function sumCounters(all: readonly Counts[]): Record<UdpCounter, number> {
   const sums = {} as Record<UdpCounter, number>
   UDP_COUNTERS.forEach((name, i) => {

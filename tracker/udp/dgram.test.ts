@@ -1,5 +1,5 @@
-// The cases of every UDP socket over node:dgram. Its gap: bound to all addresses, it cannot answer from the
-// one asked.
+// Runs the shared UDP socket tests on node:dgram. When bound to a wildcard address, it cannot respond from
+// the address that the request was sent to.
 
 import { proxiedCases } from './proxied.case.ts'
 import { socketCases } from './socket.case.ts'

@@ -1,7 +1,7 @@
-// UDP one datagram at a time over node:dgram: where batched system calls are not to be had (other systems, no
-// FFI). The same slots and the same worker loop, driven by events. Refuses: to answer from the address that
-// was asked when it is bound to all of them (node:dgram does not say which it was); to count what the kernel
-// dropped (it does not say that either).
+// Portable UDP socket over node:dgram, for platforms without batched system calls or FFI. It uses the same
+// slots and worker loop as the native socket, but is driven by events. It has two limitations that come from
+// node:dgram. On a wildcard address it cannot respond from the address that a request was sent to, and it
+// cannot count kernel drops.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
@@ -10,20 +10,20 @@ import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts
 
 export type EventSocket = UdpSocket & {
   /**
-   * Calls `turn` whenever datagrams may be received: when the inbox is full, or when no more came in this
-   * round.
+   * Registers `turn`, which is called when datagrams are ready: once the inbox is full, or at the end of the
+   * event loop iteration.
    */
   listen(turn: () => void): void
 }
 
-/** Opens and binds a socket; rejects with UdpOpenError. */
+/** Opens and binds a socket. Rejects with a UdpOpenError. */
 export async function openDgram(options: UdpSocketOptions): Promise<EventSocket> {
   const { host, port } = options
   const family = parseIPv4(host) !== null ? 4 : parseIPv6(host) !== null ? 6 : 0
   if (family === 0) throw new UdpOpenError('EINVAL', host, port, 'the address')
   const socket = createSocket({
     type: family === 4 ? 'udp4' : 'udp6',
-    // Said of an IPv4 socket it is an error.
+    // Setting this on an IPv4 socket is an error.
     ipv6Only: family === 6,
     reusePort: options.reusePort,
   })
@@ -44,7 +44,7 @@ export async function openDgram(options: UdpSocketOptions): Promise<EventSocket>
     socket.setRecvBufferSize(options.receiveBufferBytes)
     socket.setSendBufferSize(options.sendBufferBytes)
   } catch {
-    // More than the system allows: the default stays, and is reported below.
+    // The size exceeds the system limit. Keep the default, which the socket then reports.
   }
   return new DatagramSocket(socket, family, options)
 }
@@ -57,7 +57,7 @@ class DatagramSocket implements EventSocket {
   readonly outbox: Outbox
   sendErrors = 0
   private readonly socket: Socket
-  /** Zones of link-local addresses by their place here + 1, which is what the address slot holds as scope. */
+  /** Zone names of link-local addresses. The address slot stores index + 1 as the scope ID. */
   private readonly zones: string[] = []
   private turn: () => void = () => {}
   private waiting = 0
@@ -72,7 +72,8 @@ class DatagramSocket implements EventSocket {
     this.receiveBufferBytes = socket.getRecvBufferSize() >> (process.platform === 'linux' ? 1 : 0)
     this.inbox = new Inbox(family, options.batch, undefined, options)
     this.outbox = new Outbox(family, options.batch, options.answerBytes)
-    // Errors of single datagrams (ICMP, no route); whatever ends the socket ends the worker by its next use.
+    // These errors concern single datagrams (ICMP, no route). A fatal one ends the worker at its next use of
+    // the socket.
     socket.on('error', () => {
       this.sendErrors++
     })
@@ -138,10 +139,10 @@ class DatagramSocket implements EventSocket {
       const zone = this.family === 4 ? 0 : to[o * ADDRESS_WORDS + 6]!
       const address =
         this.family === 4 ? formatIPv4(raw, 4) : formatIPv6(raw, 8) + (zone === 0 ? '' : this.zones[zone - 1])
-      // A copy: the slot is written again before the socket has sent it.
-      const answer = outbox.bytes.slice(from, from + outbox.lengths[o * 4 + 2]!)
+      // Copy the response, because the slot is reused before the socket sends it.
+      const response = outbox.bytes.slice(from, from + outbox.lengths[o * 4 + 2]!)
       this.sending++
-      this.socket.send(answer, (raw[2]! << 8) | raw[3]!, address, (error) => {
+      this.socket.send(response, (raw[2]! << 8) | raw[3]!, address, (error) => {
         if (error !== null) this.sendErrors++
         if (--this.sending === 0 && this.closing) this.socket.close()
       })
@@ -153,7 +154,7 @@ class DatagramSocket implements EventSocket {
     return 0
   }
 
-  /** Answers that node:dgram still has are sent before. */
+  /** Closes the socket after the queued responses have been sent. */
   close(): void {
     this.closing = true
     if (this.sending === 0) this.socket.close()

@@ -1,6 +1,5 @@
-// The real packet code without a socket: for fuzzing, and for tests that build a datagram byte by byte.
-// Refuses: threads; changes that are asked for are answered REFUSED, APPLIED or not at all, as the caller
-// says.
+// Runs the real packet handler without sockets or threads, for fuzzing and for tests that build datagrams
+// byte by byte. The caller decides the outcome of each change.
 
 import type { Budget } from '../budget/budget.ts'
 import { Announcer } from '../swarm/announce.ts'
@@ -24,30 +23,30 @@ export type PacketBench = {
   readonly counts: Counts
   readonly ids: ConnectionIds
   /**
-   * One datagram from `address` (4 or 16 raw bytes, network order) and `port`; the answer, or null for
-   * silence. The bytes are a view that the next call overwrites.
+   * Handles one datagram from `address` (4 or 16 bytes in network order) and `port`. Returns the response, or
+   * null if there is none. The next call overwrites the returned bytes.
    */
   handle(datagram: Uint8Array, address: Uint8Array, port: number): Uint8Array | null
-  /** Tells the outcome of the oldest parked change; its answer, or null. */
+  /** Delivers the outcome of the oldest pending change. Returns its response, or null if there is none. */
   resolve(outcome: Outcome): Uint8Array | null
-  /** Parked changes without an outcome. */
+  /** Number of changes that wait for an outcome. */
   readonly parked: number
   begin(nowMs: number, intervalSeconds: number, storeFull?: boolean): void
 }
 
 export type PacketBenchOptions = {
-  /** Rings of the caller's, who applies what is in them. */
+  /** The caller's own rings. The caller applies their content. */
   readonly producer?: ProducerBuffers
   readonly answerBytes?: number
   readonly parkForMs?: number
   readonly seed?: number
-  /** Of the sockets that it serves. */
+  /** Words of routing data per datagram on the sockets that are served (slots.ts). */
   readonly wayWords?: number
-  /** Null: nobody is held to a share. */
+  /** The rate limiter. Null disables rate limiting. */
   readonly budget?: Budget | null
 }
 
-/** Packet code over a store of the caller's. */
+/** Creates a packet handler over the caller's store. */
 export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions = {}): PacketBench {
   const { answerBytes = 1200, parkForMs = 3500, seed = 1, wayWords = 0, budget = null } = options
   const producer = options.producer ?? producerBuffers(1024, 1024)
@@ -75,7 +74,7 @@ export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions =
   const boxes = { 4: new Inbox(4, 1), 6: new Inbox(6, 1) }
   const outs = { 4: new Outbox(4, 1, answerBytes), 6: new Outbox(6, 1, answerBytes) }
   let resolved = ring.tail
-  const answered = (outbox: Outbox, length: number): Uint8Array | null => {
+  const takeResponse = (outbox: Outbox, length: number): Uint8Array | null => {
     outbox.count = 0
     return length === 0 ? null : outbox.bytes.subarray(0, length)
   }
@@ -97,14 +96,14 @@ export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions =
       raw[2] = port >>> 8
       raw[3] = port & 0xff
       raw.set(address, family === 4 ? 4 : 8)
-      return answered(outs[family], packets.handle(inbox, 0, outs[family], family === 4 ? 0 : 1))
+      return takeResponse(outs[family], packets.handle(inbox, 0, outs[family], family === 4 ? 0 : 1))
     },
     resolve(outcome) {
       const slot = pending.slot(resolved)
       if (slot < 0) return null
       resolved = (resolved + 1) | 0
       const outbox = outs[pending.sockets[slot] === 0 ? 4 : 6]
-      return answered(outbox, packets.release(slot, outcome, outbox))
+      return takeResponse(outbox, packets.release(slot, outcome, outbox))
     },
     get parked() {
       return pending.count
@@ -115,7 +114,7 @@ export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions =
   }
 }
 
-/** Packet code with a table behind it that takes the changes. */
+/** Creates a packet handler with a local replica that applies its changes. */
 export function fuzzBench(): { readonly bench: PacketBench; readonly replica: LocalReplica } {
   const replica = new LocalReplica(16 << 20, { allowPrivate: 'auto' })
   const producer = producerBuffers(64, 1024)
@@ -124,35 +123,35 @@ export function fuzzBench(): { readonly bench: PacketBench; readonly replica: Lo
 }
 
 /**
- * One datagram through the packet code, as it came or made to pass the first checks: byte 0 of `bytes`
- * chooses the family, whether connection ID and action are put right, and what becomes of a change; the rest
- * is the datagram. Throws if an answer is larger than allowed, or than was asked by somebody who has proven
- * nothing.
+ * Runs one fuzz input through the packet handler. Byte 0 selects the address, whether the connection ID and
+ * action are made valid, and the outcome of a change. The rest is the datagram. Throws if a response exceeds
+ * the size limit, or if a request without a valid connection ID gets a response larger than itself.
  */
 export function fuzzDatagram({ bench, replica }: ReturnType<typeof fuzzBench>, bytes: Uint8Array): void {
-  const how = bytes[0] ?? 0
+  const mode = bytes[0] ?? 0
   const datagram = bytes.slice(1)
-  const address = new Uint8Array((how & 1) === 0 ? 4 : 16)
-  address.set((how & 2) === 0 ? [10, 0, how, 1] : [0x2a, 1, how, 9])
-  const proven = (how & 4) !== 0 && datagram.length >= 16
-  if (proven) {
+  const address = new Uint8Array((mode & 1) === 0 ? 4 : 16)
+  address.set((mode & 2) === 0 ? [10, 0, mode, 1] : [0x2a, 1, mode, 9])
+  const validId = (mode & 4) !== 0 && datagram.length >= 16
+  if (validId) {
     const words = new Int32Array(4)
     new Uint8Array(words.buffer).set(address)
     bench.ids.make(words[0]!, words[1]!, words[2]!, words[3]!)
     const view = new DataView(datagram.buffer)
     view.setInt32(0, bench.ids.lo, true)
     view.setInt32(4, bench.ids.hi, true)
-    view.setUint32(8, (how >>> 3) & 3)
+    view.setUint32(8, (mode >>> 3) & 3)
   }
-  const answer = bench.handle(datagram, address, 1 + how)
-  if (answer !== null) {
-    if (answer.length > 1200) throw new Error(`an answer of ${answer.length} bytes`)
-    if (!proven && answer.length > datagram.length) throw new Error('more was answered than asked')
+  const response = bench.handle(datagram, address, 1 + mode)
+  if (response !== null) {
+    if (response.length > 1200) throw new Error(`an answer of ${response.length} bytes`)
+    if (!validId && response.length > datagram.length) throw new Error('more was answered than asked')
   }
   bench.ring.publish()
   bench.touches.publish()
-  if (bench.parked === 0 || how >>> 6 === 3) return
+  if (bench.parked === 0 || mode >>> 6 === 3) return
   replica.step()
-  const late = bench.resolve(((how >>> 6) + APPLIED) as Outcome)
-  if (late !== null && late.length > 1200) throw new Error(`a late answer of ${late.length} bytes`)
+  const deferred = bench.resolve(((mode >>> 6) + APPLIED) as Outcome)
+  if (deferred !== null && deferred.length > 1200)
+    throw new Error(`a late answer of ${deferred.length} bytes`)
 }

@@ -1,17 +1,17 @@
-// When a worker waits a little for more requests, and when it must not.
+// Tests when a worker delays its wake-up to coalesce requests, and when it must not.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Gather } from './gather.ts'
+import { WakeupCoalescer } from './gather.ts'
 
-const REST = 200
+const DELAY_US = 200
 
 /**
- * One millisecond at a time: datagrams that arrive, and the share of time asleep. Returns milliseconds with
- * rest.
+ * Simulates `ms` milliseconds with the given arrival rate and idle fraction. Returns the number of
+ * milliseconds with coalescing.
  */
 function play(
-  gather: Gather,
+  gather: WakeupCoalescer,
   from: number,
   ms: number,
   perMs: (resting: boolean) => number,
@@ -27,29 +27,29 @@ function play(
   return rested
 }
 
-test('a steady stream of requests is gathered, a lone one is answered at once', () => {
-  assert.ok(play(new Gather(REST), 0, 2000, () => 20) > 1800)
+test('coalesces a steady stream of requests but not sparse ones', () => {
+  assert.ok(play(new WakeupCoalescer(DELAY_US), 0, 2000, () => 20) > 1800)
   assert.equal(
-    play(new Gather(REST), 0, 2000, () => 1),
+    play(new WakeupCoalescer(DELAY_US), 0, 2000, () => 1),
     0,
   )
-  assert.equal(new Gather(REST).rest(0), 0)
+  assert.equal(new WakeupCoalescer(DELAY_US).rest(0), 0)
 })
 
-test('a worker without time to spare does not rest', () => {
+test('does not coalesce when the worker is busy', () => {
   assert.equal(
-    play(new Gather(REST), 0, 2000, () => 200, 0.1),
+    play(new WakeupCoalescer(DELAY_US), 0, 2000, () => 200, 0.1),
     0,
   )
 })
 
-test('clients that wait for each answer are slowed down for hundredths of the time only', () => {
-  const rested = play(new Gather(REST), 0, 10_000, (resting) => (resting ? 5 : 30))
+test('slows closed-loop clients for less than 1.5 % of the time', () => {
+  const rested = play(new WakeupCoalescer(DELAY_US), 0, 10_000, (resting) => (resting ? 5 : 30))
   assert.ok(rested > 0 && rested < 150, `${rested} ms of 10,000`)
 })
 
-test('after a burst the next lone request is answered at once again', () => {
-  const gather = new Gather(REST)
+test('stops coalescing after a burst ends', () => {
+  const gather = new WakeupCoalescer(DELAY_US)
   play(gather, 0, 500, () => 20)
   play(gather, 500, 300, () => 0, 1)
   assert.equal(
@@ -58,9 +58,9 @@ test('after a burst the next lone request is answered at once again', () => {
   )
 })
 
-test('it can be switched off', () => {
+test('never coalesces with a delay of 0', () => {
   assert.equal(
-    play(new Gather(0), 0, 1000, () => 20),
+    play(new WakeupCoalescer(0), 0, 1000, () => 20),
     0,
   )
 })

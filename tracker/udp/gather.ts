@@ -1,90 +1,93 @@
-// When a worker should rest a moment before it looks at its sockets again, so that several datagrams share
-// one wake-up: what network cards call interrupt coalescing. At some thousand requests a second waking is
-// most of the price. Refuses: sockets and clocks; to rest where somebody waits for it: with few requests,
-// with a busy core, or with clients that send only after they were answered.
+// Decides when a worker should sleep briefly before polling its sockets, so that several datagrams share one
+// wake-up, like interrupt coalescing in a network card. At a few thousand requests per second, wake-ups are
+// most of the CPU cost. It does not coalesce where that would only add latency: at low rates, on a busy core,
+// or with closed-loop clients, which send only after a response.
 
-/** Least datagrams a millisecond for which resting pays. */
-const LEAST_RATE = 4
-/** Least share of time asleep, without any rest: a busy worker gathers by being busy. */
-const LEAST_IDLE = 0.15
-/** Arrivals are measured without resting for this long, milliseconds... */
+/** Minimum number of datagrams per millisecond for coalescing to pay off. */
+const MIN_RATE = 4
+/** Minimum idle fraction, measured without coalescing. A busy worker gets batches anyway. */
+const MIN_IDLE = 0.15
+/** Duration of a measurement of the arrival rate, in milliseconds. */
 const PROBE_MS = 10
-/** ...and with it for this long before the next look. */
-const RESTING_MS = 250
-/** A rate that falls to this share while resting belongs to clients that wait for answers. */
-const KEPT_RATE = 0.7
-/** Those are left alone for this long, milliseconds; twice as long each time it shows again. */
-const HOLD_LEAST_MS = 40
-const HOLD_MOST_MS = 2560
+/** How long coalescing stays on before the next measurement, in milliseconds. */
+const COALESCE_MS = 250
+/** If the rate drops below this fraction during coalescing, the clients are closed-loop. */
+const MIN_RATE_RATIO = 0.7
+/** Backoff range after closed-loop clients were detected, in milliseconds. It doubles with each detection. */
+const MIN_BACKOFF_MS = 40
+const MAX_BACKOFF_MS = 2560
 
-export class Gather {
-  /** Of one rest, microseconds; 0: never. */
-  private readonly restMicroseconds: number
-  private resting = false
+export class WakeupCoalescer {
+  /** The coalescing delay in microseconds. 0 disables coalescing. */
+  private readonly delayMicroseconds: number
+  private coalescing = false
   private since = -1
   private received = 0
   private asleepMs = 0
-  /** Datagrams a millisecond in the last look without resting. */
+  /** Datagrams per millisecond in the last measurement without coalescing. */
   private rate = 0
   private checked = false
-  private heldUntilMs = -Infinity
-  private holdMs = HOLD_LEAST_MS
+  private backoffUntilMs = -Infinity
+  private backoffMs = MIN_BACKOFF_MS
 
-  constructor(restMicroseconds: number) {
-    this.restMicroseconds = restMicroseconds
+  constructor(delayMicroseconds: number) {
+    this.delayMicroseconds = delayMicroseconds
   }
 
-  /** `n` datagrams were received. */
+  /** Records `n` received datagrams. */
   note(n: number): void {
     this.received += n
   }
 
-  /** The worker slept this long because there was nothing to do. */
+  /** Records `ms` milliseconds of idle sleep. */
   slept(ms: number): void {
     this.asleepMs += ms
   }
 
-  /** Before a sleep: how long to rest first, microseconds; 0: do not. */
+  /** Returns how long to delay before the next poll, in microseconds, or 0 for no delay. */
   rest(nowMs: number): number {
-    if (this.restMicroseconds === 0) return 0
-    if (this.since < 0) this.look(nowMs)
-    const passed = nowMs - this.since
-    if (passed >= PROBE_MS) {
-      if (!this.resting) this.decide(nowMs, passed)
-      else if (!this.checked) this.check(nowMs, passed)
-      else if (passed >= RESTING_MS) this.stop(nowMs)
+    if (this.delayMicroseconds === 0) return 0
+    if (this.since < 0) this.startMeasuring(nowMs)
+    const elapsedMs = nowMs - this.since
+    if (elapsedMs >= PROBE_MS) {
+      if (!this.coalescing) this.decide(nowMs, elapsedMs)
+      else if (!this.checked) this.check(nowMs, elapsedMs)
+      else if (elapsedMs >= COALESCE_MS) this.stop(nowMs)
     }
-    return this.resting ? this.restMicroseconds : 0
+    return this.coalescing ? this.delayMicroseconds : 0
   }
 
-  private look(nowMs: number): void {
+  private startMeasuring(nowMs: number): void {
     this.since = nowMs
     this.received = 0
     this.asleepMs = 0
   }
 
-  private decide(nowMs: number, passed: number): void {
-    this.rate = this.received / passed
-    const idle = this.asleepMs / passed
-    this.resting = this.rate >= LEAST_RATE && idle >= LEAST_IDLE && nowMs >= this.heldUntilMs
+  private decide(nowMs: number, elapsedMs: number): void {
+    this.rate = this.received / elapsedMs
+    const idle = this.asleepMs / elapsedMs
+    this.coalescing = this.rate >= MIN_RATE && idle >= MIN_IDLE && nowMs >= this.backoffUntilMs
     this.checked = false
-    this.look(nowMs)
+    this.startMeasuring(nowMs)
   }
 
-  /** Clients that send again only when answered slow down with us: then it was wrong to rest. */
-  private check(nowMs: number, passed: number): void {
+  /**
+   * Stops coalescing and backs off if the request rate fell, because closed-loop clients slow down with the
+   * server.
+   */
+  private check(nowMs: number, elapsedMs: number): void {
     this.checked = true
-    if (this.received / passed >= this.rate * KEPT_RATE) {
-      this.holdMs = HOLD_LEAST_MS
+    if (this.received / elapsedMs >= this.rate * MIN_RATE_RATIO) {
+      this.backoffMs = MIN_BACKOFF_MS
       return
     }
-    this.heldUntilMs = nowMs + this.holdMs
-    this.holdMs = Math.min(this.holdMs * 2, HOLD_MOST_MS)
+    this.backoffUntilMs = nowMs + this.backoffMs
+    this.backoffMs = Math.min(this.backoffMs * 2, MAX_BACKOFF_MS)
     this.stop(nowMs)
   }
 
   private stop(nowMs: number): void {
-    this.resting = false
-    this.look(nowMs)
+    this.coalescing = false
+    this.startMeasuring(nowMs)
   }
 }

@@ -1,4 +1,4 @@
-// Whose datagrams are served at once, whose after them, and whose never.
+// Tests which datagrams are served at once, deferred or dropped.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -10,20 +10,20 @@ import { Store } from '../swarm/store.ts'
 import { Backlog } from './backlog.ts'
 import { counterBuffer, countsOf, DENIED_NETWORK, OVER_BUDGET, SERVED_LAST } from './counters.ts'
 import { Guard } from './guard.ts'
-import { ADDRESS_WORDS, Inbox, WAY_WORDS } from './slots.ts'
+import { ADDRESS_WORDS, Inbox, ROUTE_WORDS } from './slots.ts'
 import { ANNOUNCE, EVENT_STOPPED } from './words.ts'
 
 const BATCH = 128
 const times = <T>(length: number, one: (i: number) => T): T[] => Array.from({ length }, (_, i) => one(i))
 
-function world(family: 4 | 6, changesPerSecond = 1000) {
+function setUp(family: 4 | 6, changesPerSecond = 1000) {
   const store = new Store(allocate(limitsFor(1 << 20, false), true))
   const counts = countsOf(counterBuffer())
   const guard = new Guard(counts, store, { changesPerSecond, seed: 7, talkers: talkersBuffer() })
   const [inbox, backlog] = [new Inbox(family, BATCH), new Backlog()]
   const from = new Uint8Array(inbox.from.buffer, inbox.from.byteOffset)
   const sent: string[] = []
-  /** These send an announce each; whose are served in that turn? */
+  /** Sends one announce from each address and returns the addresses that are served in this iteration. */
   const turn = (addresses: readonly string[], nowMs = 0, event = 0): string[] => {
     addresses.forEach((text, i) => {
       const raw = parseNetwork(text)!.subarray(family === 4 ? 16 : 4)
@@ -49,11 +49,11 @@ function world(family: 4 | 6, changesPerSecond = 1000) {
   return { counts, turn, rest, deny }
 }
 
-test('datagrams from denied networks are dropped, also of IPv4 clients on a socket of both families', () => {
-  const four = world(4)
+test('drops datagrams from denied networks, including IPv4 clients on a dual-stack socket', () => {
+  const four = setUp(4)
   four.deny('192.0.2.0/24')
   assert.deepEqual(four.turn(['192.0.2.7', '192.0.3.7', '10.0.0.1']), ['192.0.3.7', '10.0.0.1'])
-  const both = world(6)
+  const both = setUp(6)
   both.deny('192.0.2.0/24', '2001:db8::/32')
   const served = both.turn(['192.0.2.7', '2001:db8::7', '2001:db9::7', '10.0.0.1'])
   assert.deepEqual(served, ['2001:db9::7', '10.0.0.1'])
@@ -68,8 +68,8 @@ for (const family of [4, 6] as const) {
     ['a few addresses', times(100, (i) => address(20, i % 10))],
     ['one network', times(100, (i) => address(20, 0, i))],
   ] as const)
-    test(`a flood from ${what} waits for all others, and loses nothing while it fits (IPv${family})`, () => {
-      const { turn, rest, counts } = world(family)
+    test(`defers a flood from ${what} behind other clients and drops nothing while it fits (IPv${family})`, () => {
+      const { turn, rest, counts } = setUp(family)
       const served = turn(flood)
       const honest = times(28, (i) => address(10, i))
       const now = turn([...flood, ...honest])
@@ -79,8 +79,8 @@ for (const family of [4, 6] as const) {
       assert.deepEqual(turn([...flood.slice(0, 10), ...honest], 10_000).length, 38, 'it is forgiven')
     })
 
-  test(`what does not fit is of those who send most, not of a busy shared address (IPv${family})`, () => {
-    const { turn, rest, counts } = world(family)
+  test(`drops only the heaviest senders' datagrams and none from a busy shared address (IPv${family})`, () => {
+    const { turn, rest, counts } = setUp(family)
     const shared = address(30, 1)
     const batch = [...times(BATCH - 1, (i) => address(20, i % 8)), shared]
     const served = [...times(300, (ms) => turn(batch, ms)).flat(), ...rest()]
@@ -90,8 +90,8 @@ for (const family of [4, 6] as const) {
   })
 }
 
-test('who leaves does not overtake what he has said before, and nothing is served after seconds', () => {
-  const { turn, counts } = world(4)
+test("a stopped announce does not overtake the sender's deferred ones, and stale datagrams are dropped", () => {
+  const { turn, counts } = setUp(4)
   const client = '198.51.100.1'
   turn([...times(BATCH - 4, () => '192.0.2.7'), ...times(4, () => client)])
   assert.ok(!turn([client], 600, EVENT_STOPPED).includes(client))
@@ -99,12 +99,12 @@ test('who leaves does not overtake what he has said before, and nothing is serve
   assert.ok(counts[OVER_BUDGET]! > 0)
 })
 
-test('without a threshold nobody waits for anybody', () => {
-  assert.equal(world(4, 0).turn(times(BATCH, () => '192.0.2.7')).length, BATCH)
+test('defers nothing when rate limiting is disabled', () => {
+  assert.equal(setUp(4, 0).turn(times(BATCH, () => '192.0.2.7')).length, BATCH)
 })
 
-test('a backlog gives back every byte of a datagram and of its way, also around its end and when full', () => {
-  const [inbox, backlog] = [new Inbox(6, 2, undefined, { wayWords: WAY_WORDS }), new Backlog()]
+test('the backlog preserves each datagram and its routing data across wraparound and when full', () => {
+  const [inbox, backlog] = [new Inbox(6, 2, undefined, { wayWords: ROUTE_WORDS }), new Backlog()]
   const slot = (i: number) => [
     inbox.bytes.subarray(i * inbox.strideWords * 4).subarray(0, inbox.lengths[i * 16 + 14]),
     ...[inbox.from, inbox.control, inbox.ways].map((all) =>

@@ -1,7 +1,7 @@
-// Peers that say by local service discovery (BEP 14) what they have: the multicast sidecar announces them in
-// their own name, to the group in which it heard them, and by that they are told from clients of the tracker.
-// Refuses them while the setting `lsd` is off or everybody needs a ticket, which they have not; for torrents
-// that are private or that nobody published or allowed, and in place of clients that speak for themselves.
+// Admission check for peers found by Local Service Discovery (BEP 14). The multicast sidecar announces them
+// on their behalf, with the BEP 14 group as the destination, which distinguishes them from tracker clients.
+// Rejects them while the `lsd` setting is off or passkeys are required, for torrents that are private or
+// neither published nor allow-listed, and where the client has announced itself.
 
 import { LSD_GROUP_4, LSD_GROUP_6, LSD_PORT } from '@skep/wire/lsd.ts'
 import { mappedAddress } from '@skep/wire/proxy-header.ts'
@@ -10,11 +10,11 @@ import { Announcer } from '../swarm/announce.ts'
 import { IPV6, LEAVE, PUT, peerTag, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../swarm/change.ts'
 import type { Store } from '../swarm/store.ts'
 import { RECORD_WORDS } from '../threads/ring.ts'
-import { askedOf } from './proxied.ts'
+import { wasSentTo } from './proxied.ts'
 import { ADDRESS_WORDS, type Inbox } from './slots.ts'
 import { ANNOUNCE, EVENT_STOPPED, looksLikeConnect } from './words.ts'
 
-/** Words 2 of an IPv4-mapped address. */
+/** Word 2 of an IPv4-mapped IPv6 address. */
 const MAPPED = -65536
 const GROUP_4 = new Int32Array(mappedAddress(LSD_GROUP_4)!.buffer)
 const GROUP_6 = new Int32Array(mappedAddress(LSD_GROUP_6)!.buffer)
@@ -29,9 +29,9 @@ export class LocalPeers {
     this.announcer = new Announcer(store, 1)
   }
 
-  /** Does datagram i speak for such a peer, and may not? */
+  /** True if datagram `i` is on behalf of a discovered peer and must be rejected. */
   refuses(inbox: Inbox, i: number): boolean {
-    if (!askedOf(inbox, i, GROUP_4, LSD_PORT) && !askedOf(inbox, i, GROUP_6, LSD_PORT)) return false
+    if (!wasSentTo(inbox, i, GROUP_4, LSD_PORT) && !wasSentTo(inbox, i, GROUP_6, LSD_PORT)) return false
     const { lsd, tickets } = this.store.settings
     if (!lsd || tickets === 'required') return true
     if (looksLikeConnect(inbox, i)) return false

@@ -1,10 +1,10 @@
-// A replica thread without a log, for tests and measurements of the front ends: it takes changes from the
-// rings, applies them at once, and tells the outcomes. Held, it is a leader that cannot commit. Refuses: to
-// be used outside tests.
+// A replica thread without a Raft log, for tests and benchmarks of the front ends. It takes changes from the
+// rings, applies them at once and reports the outcomes. With `holding` set, it behaves like a leader that
+// cannot commit.
 
 import { writeSync } from 'node:fs'
 import { Apply } from '../swarm/apply.ts'
-import { BatchWriter, batchEntry, birthEntry } from '../swarm/entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../swarm/entry.ts'
 import { allocate, limitsFor, type StoreBuffers } from '../swarm/layout.ts'
 import { DEFAULT_SETTINGS, type Settings } from '../swarm/settings.ts'
 import { Store } from '../swarm/store.ts'
@@ -21,9 +21,9 @@ export class LocalReplica {
   readonly store: Store
   readonly controlBuffer = controlBuffer()
   readonly control = new Control(this.controlBuffer)
-  /** While true changes stay in the rings. */
+  /** While true, changes stay in the rings. */
   holding = false
-  /** The outcome told for changes; only APPLIED ones are applied. */
+  /** The outcome reported for changes. They are applied only if it is APPLIED. */
   outcome: Outcome = APPLIED
   changes = 0
   private readonly apply: Apply
@@ -46,7 +46,7 @@ export class LocalReplica {
     this.store = new Store(this.buffers)
     this.apply = new Apply(this.store, { part: () => {}, batch: () => {} })
     this.apply.apply(
-      birthEntry({
+      bootstrapEntry({
         clusterId: '0123456789abcdef0123456789abcdef',
         hashSeed: 0x5eed,
         idKey: [0x1234567, 0x89abcdef | 0],
@@ -70,13 +70,13 @@ export class LocalReplica {
     })
   }
 
-  /** Moves cluster time on. */
+  /** Advances cluster time. */
   advance(ms: number): void {
     this.timeMs += ms
     this.commit(() => {})
   }
 
-  /** Everything in the rings becomes one entry; false if there was nothing. */
+  /** Applies the content of each producer's rings as one entry. Returns false if there was nothing to do. */
   step(): boolean {
     if (this.holding) return false
     let busy = false
@@ -105,7 +105,7 @@ export class LocalReplica {
     return busy
   }
 
-  /** An entry of another kind. */
+  /** Applies an entry directly. */
   propose(entry: Uint8Array): void {
     this.apply.apply(entry)
   }
@@ -116,7 +116,7 @@ export class LocalReplica {
     this.apply.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
   }
 
-  /** Works in this thread's event loop until `end`. */
+  /** Processes the rings on this thread's event loop until `end` is called. */
   start(): void {
     this.running = (async () => {
       while (!this.ended) {

@@ -1,4 +1,4 @@
-// The cases of every UDP socket over batched system calls, and what only those have.
+// Runs the shared UDP socket tests on the recvmmsg/sendmmsg socket, plus tests specific to it.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -13,7 +13,7 @@ if (skip === false) {
   proxiedCases('mmsg', false)
 }
 
-test('an address of another machine is refused by name', { skip }, async () => {
+test('throws a descriptive error for a non-local or non-numeric address', { skip }, async () => {
   const { openUdp } = await import('./mmsg.ts')
   const options = {
     port: 0,
@@ -30,7 +30,7 @@ test('an address of another machine is refused by name', { skip }, async () => {
   assert.throws(() => openUdp({ ...options, host: 'localhost' }), { code: 'EINVAL' })
 })
 
-test('a full receive buffer is counted, and an answer that cannot leave does not stop those behind it', {
+test('counts receive buffer drops and keeps sending after one datagram fails', {
   skip,
 }, async () => {
   const { openUdp } = await import('./mmsg.ts')
@@ -56,7 +56,7 @@ test('a full receive buffer is counted, and an answer that cannot leave does not
   }
   const loopback = 0x0100007f
   fill(0, loopback, server.port)
-  fill(1, 0, 0) // port 0: the kernel refuses this one
+  fill(1, 0, 0) // the kernel rejects port 0
   fill(2, loopback, server.port)
   sender.outbox.count = 3
   assert.equal(sender.send(), 2)

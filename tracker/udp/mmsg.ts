@@ -1,6 +1,5 @@
-// UDP in batches: recvmmsg(2) and sendmmsg(2), and the kernel's structures for them. Where system calls are
-// not to be had (native/libc.ts) importing it throws, and dgram.ts takes its place. Refuses: to know what is
-// in a datagram; to block, except in `wait`.
+// Batched UDP with recvmmsg(2) and sendmmsg(2). Where native calls are unavailable (native/libc.ts),
+// importing this module throws and dgram.ts is used instead. Receiving never blocks; `Poller` waits for data.
 
 import { getSystemErrorName } from 'node:util'
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
@@ -28,7 +27,7 @@ import {
 import { AF_INET, AF_INET6, Inbox, Outbox } from './slots.ts'
 import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts'
 
-/** struct mmsghdr: bytes, and 32-bit word offsets of its fields. */
+/** Size of struct mmsghdr in bytes, followed by the 32-bit word offsets of its fields. */
 const HEAD_BYTES = 64
 const HEAD_NAME = 0
 const HEAD_NAME_BYTES = 2
@@ -46,7 +45,7 @@ const SO_REUSEPORT = 15
 const SO_SNDBUFFORCE = 32
 const SO_RCVBUFFORCE = 33
 const SO_MEMINFO = 55
-/** Index in what SO_MEMINFO fills. */
+/** Index of the drop counter in the result of SO_MEMINFO. */
 const SK_MEMINFO_DROPS = 8
 const IPPROTO_IP = 0
 const IP_PKTINFO = 8
@@ -59,19 +58,19 @@ const IPV6_PKTINFO = 50
 const MSG_DONTWAIT = 0x40
 const POLLIN = 1
 const POLLOUT = 4
-const EFD_FLAGS = 0o2000000 | 0o4000 // close on exec, never block
+const EFD_FLAGS = 0o2000000 | 0o4000 // EFD_CLOEXEC | EFD_NONBLOCK
 const EAGAIN = 11
 const EINTR = 4
 const ENOBUFS = 105
 
-/** Answers that hardly any path would have to cut, bytes. */
-const WHOLE_BYTES = 1200
-/** How long a full send buffer may hold the worker up, milliseconds. */
+/** Responses up to this many bytes fit the MTU of practically every path. */
+const SAFE_MTU_BYTES = 1200
+/** How long to wait for space in a full send buffer, in milliseconds. */
 const SEND_WAIT_MS = 5
 
 const { words: scratch, address: scratchAddress } = pin()
 
-/** Opens and binds a socket; throws UdpOpenError. */
+/** Opens and binds a socket. Throws a UdpOpenError. */
 export function openUdp(options: UdpSocketOptions): BatchSocket {
   const raw4 = parseIPv4(options.host)
   const raw = raw4 ?? parseIPv6(options.host)
@@ -90,13 +89,15 @@ export function openUdp(options: UdpSocketOptions): BatchSocket {
   }
   if (options.reusePort && !set(SOL_SOCKET, SO_REUSEPORT, 1)) fail('SO_REUSEPORT')
   if (family === 6 && !set(IPPROTO_IPV6, IPV6_V6ONLY, 1)) fail('IPV6_V6ONLY')
-  // Bound to all addresses, the kernel would choose the answer's source by route: a client that asked another
-  // of ours would not know the answer. One bound address needs none of it.
+  // On a wildcard address, the kernel would choose the response's source address by route, and a client that
+  // sent to another local address would discard the response. PKTINFO avoids that. A specific address does
+  // not need it.
   const wildcard = raw.every((byte) => byte === 0)
   if (wildcard && !(family === 4 ? set(IPPROTO_IP, IP_PKTINFO, 1) : set(IPPROTO_IPV6, IPV6_RECVPKTINFO, 1)))
     fail('PKTINFO')
-  // What is never to be fragmented needs no identification, for which all cores share a table.
-  if (family === 4 && options.answerBytes <= WHOLE_BYTES) set(IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
+  // Datagrams that are never fragmented need no IP ID, which avoids a table shared by all cores.
+  if (family === 4 && options.answerBytes <= SAFE_MTU_BYTES)
+    set(IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
   if (!set(SOL_SOCKET, SO_RCVBUFFORCE, options.receiveBufferBytes))
     set(SOL_SOCKET, SO_RCVBUF, options.receiveBufferBytes)
   if (!set(SOL_SOCKET, SO_SNDBUFFORCE, options.sendBufferBytes))
@@ -110,13 +111,13 @@ export function openUdp(options: UdpSocketOptions): BatchSocket {
   scratch[16] = 28
   getsockname(fd, scratchAddress, scratchAddress + 64)
   const port = (name[2]! << 8) | name[3]!
-  return new BatchSocket(fd, family, port, wildcard ? BOTH_WAYS : NEITHER_WAY, options)
+  return new BatchSocket(fd, family, port, wildcard ? WITH_CONTROL : WITHOUT_CONTROL, options)
 }
 
-/** Which datagrams have a control message (slots.ts). */
+/** Whether received and sent datagrams carry a control message (slots.ts). */
 export type Controlled = { readonly received: boolean; readonly sent: boolean }
-const BOTH_WAYS: Controlled = { received: true, sent: true }
-const NEITHER_WAY: Controlled = { received: false, sent: false }
+const WITH_CONTROL: Controlled = { received: true, sent: true }
+const WITHOUT_CONTROL: Controlled = { received: false, sent: false }
 
 export class BatchSocket implements UdpSocket {
   readonly fd: number
@@ -128,10 +129,10 @@ export class BatchSocket implements UdpSocket {
   sendErrors = 0
   private readonly receiveHeads: number
   private readonly sendHeads: number
-  /** What the kernel's pointers point at lives as long as the socket. */
+  /** Keeps the memory that the kernel's pointers refer to alive as long as the socket. */
   readonly memory: readonly ArrayBufferView[]
 
-  /** Takes over a socket that is bound. Control messages that it receives have one size. */
+  /** Wraps a bound socket. All control messages that it receives must have the same size. */
   constructor(
     fd: number,
     family: 4 | 6,
@@ -173,7 +174,7 @@ export class BatchSocket implements UdpSocket {
       head(receiveHeads, i, inbox, inbox.from, addressOf(iov) + i * 16, controlled.received)
       putAddress(outbox.lengths, i * 4, addressOf(outbox.bytes) + i * outbox.strideWords * 4)
       head(sendHeads, i, outbox, outbox.to, addressOf(outbox.lengths) + i * 16, controlled.sent)
-      // struct cmsghdr: bytes of it and its data (64 bits), level, type.
+      // struct cmsghdr: length including the data (64 bits), level, type.
       const at = i * outbox.controlWords
       outbox.control[at] = family === 4 ? 28 : 36
       outbox.control[at + 2] = family === 4 ? IPPROTO_IP : IPPROTO_IPV6
@@ -183,12 +184,12 @@ export class BatchSocket implements UdpSocket {
     this.sendHeads = addressOf(sendHeads)
     scratch[1] = 4
     getsockopt(fd, SOL_SOCKET, SO_RCVBUF, scratchAddress, scratchAddress + 4)
-    this.receiveBufferBytes = scratch[0]! >> 1 // the kernel reports twice what it grants
+    this.receiveBufferBytes = scratch[0]! >> 1 // the kernel reports double the size
   }
 
   receive(): number {
-    // Every datagram of a wildcard socket carries its control message, of one size, so the header needs no
-    // repair.
+    // Every datagram on a wildcard socket has a control message of the same size, so the headers need no
+    // reset.
     const n = recvmmsg(this.fd, this.receiveHeads, this.inbox.slots, MSG_DONTWAIT, 0) as number
     if (n >= 0) return n
     const code = errno()
@@ -211,18 +212,18 @@ export class BatchSocket implements UdpSocket {
       const code = errno()
       if (code === EINTR) continue
       if (code === EAGAIN || code === ENOBUFS) {
-        if (this.waitForRoom()) continue
+        if (this.waitUntilWritable()) continue
         break
       }
-      // The first of the rest cannot be sent, for a reason of its own: step over it.
+      // The error is specific to the next datagram, so skip it.
       this.sendErrors++
       sent++
     }
     return taken
   }
 
-  /** The send buffer is full: the network gets a few milliseconds, then the rest of the batch is given up. */
-  private waitForRoom(): boolean {
+  /** Waits briefly for space in the send buffer. If it returns false, the rest of the batch is dropped. */
+  private waitUntilWritable(): boolean {
     scratch[0] = this.fd
     scratch[1] = POLLOUT
     return (poll(scratchAddress, 1, SEND_WAIT_MS) as number) === 1
@@ -239,23 +240,25 @@ export class BatchSocket implements UdpSocket {
   }
 }
 
-/** A new eventfd: written with 8 bytes (`signal`, or fs.writeSync) to wake a thread in `Poller.wait`. */
+/**
+ * Creates an eventfd. Writing 8 bytes to it (with `signal` or fs.writeSync) wakes a thread in `Poller.wait`.
+ */
 export function createEventFd(): number {
   const fd = eventfd(0, EFD_FLAGS) as number
   if (fd < 0) throw new Error(`eventfd says ${errorName()}`)
   return fd
 }
 
-/** Words 0-1: what `signal` writes. Words 16-17: what an eventfd held. */
+/** Words 0-1 hold the value that `signal` writes. Words 16-17 receive the value read from an eventfd. */
 const event = pin()
 event.words[0] = 1
 
-/** Wakes whoever sleeps on the eventfd. */
+/** Wakes the thread that waits on the eventfd. */
 export function signal(fd: number): void {
   write(fd, event.address, 8)
 }
 
-/** Sleeps until a socket has datagrams or the eventfd was written. */
+/** Waits until a socket is readable or the eventfd is signaled. */
 export class Poller {
   private readonly fds: Int32Array
   private readonly address: number
@@ -275,15 +278,14 @@ export class Poller {
     this.address = addressOf(this.fds)
   }
 
-  /** Milliseconds, at most; returns at once when something is there already. Empties the eventfd. */
+  /** Blocks for at most `timeoutMs` milliseconds, or not at all if something is ready. Resets the eventfd. */
   wait(timeoutMs: number): void {
     if ((poll(this.address, this.count, timeoutMs) as number) > 0) this.emptyEvent()
   }
 
   /**
-   * The same for a thread that has other things to do: one of the process's pool waits. A process does not
-   * end before it has returned, so wake it (`signal`) at the end. One at a time; no socket of it may be
-   * closed meanwhile.
+   * Like `wait`, but on a thread pool thread. The process cannot exit until it returns, so call `signal` at
+   * shutdown. Only one wait may be in progress, and its sockets must stay open meanwhile.
    */
   waitAside(timeoutMs: number): Promise<void> {
     return new Promise((resolve, reject) =>
@@ -303,7 +305,7 @@ export class Poller {
   }
 }
 
-/** Blocks the calling thread, whatever arrives meanwhile. */
-export function rest(microseconds: number): void {
+/** Blocks the calling thread for the given time, even if datagrams arrive. */
+export function sleepMicroseconds(microseconds: number): void {
   usleep(microseconds)
 }

@@ -1,4 +1,4 @@
-// Masks over raw words say what the text says.
+// Tests that the binary network masks match their CIDR notation.
 
 import assert from 'node:assert/strict'
 import { BlockList } from 'node:net'
@@ -12,7 +12,7 @@ const has = (networks: Networks, address: string): boolean => {
   return networks.has(a!, b!, c!, d!)
 }
 
-test('an address is in a network exactly if it shares its first bits', () => {
+test("an address is in a network exactly if it has the network's prefix", () => {
   const v4 = fc.tuple(fc.ipV4(), fc.integer({ min: 0, max: 32 }), fc.ipV4())
   const v6 = fc.tuple(fc.ipV6(), fc.integer({ min: 0, max: 128 }), fc.ipV6())
   const cases: [fc.Arbitrary<[string, number, string]>, 'ipv4' | 'ipv6'][] = [
@@ -22,7 +22,7 @@ test('an address is in a network exactly if it shares its first bits', () => {
   for (const [arbitrary, family] of cases)
     fc.assert(
       fc.property(arbitrary, ([network, bits, address]) => {
-        // Node's list takes mapped addresses for IPv4 ones.
+        // Skip addresses that our parser does not accept.
         fc.pre(mappedAddress(address) !== null && mappedAddress(network) !== null)
         const list = new BlockList()
         list.addSubnet(network, bits, family)
@@ -33,7 +33,7 @@ test('an address is in a network exactly if it shares its first bits', () => {
     )
 })
 
-test('loopback is trusted on loopback only, and nobody is without being named', () => {
+test('trusts loopback only on a loopback listener, and other networks only if configured', () => {
   assert.ok(has(proxiesAt('127.0.0.1', []), '127.0.0.9'))
   assert.ok(has(proxiesAt('::1', []), '::1'))
   assert.ok(!has(proxiesAt('127.0.0.1', []), '10.0.0.1'))
@@ -43,7 +43,7 @@ test('loopback is trusted on loopback only, and nobody is without being named', 
   assert.ok(!has(proxiesAt('::', ['10.1.0.0/16', '2001:db8::7']), '2001:db8::8'))
 })
 
-test('what is no network is refused by name', () => {
+test('throws for an entry that is not a valid network', () => {
   for (const entry of ['10.0.0.0/33', '10.0.0.0/', 'x', '::/129', '10.0.0.0/1.5'])
     assert.throws(() => new Networks([entry]), /is no network/)
 })

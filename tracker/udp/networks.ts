@@ -1,15 +1,15 @@
-// Networks as masks over raw words, for a look per datagram. Refuses: text in the hot path.
+// A set of networks as masks over binary addresses, fast enough for a check per datagram.
 
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
 
 const LOOPBACK = ['127.0.0.0/8', '::1/128']
-/** Of a network: four words of address, four of mask. */
+/** Words per network: four for the address and four for the mask. */
 const WORDS = 8
 
 export class Networks {
   private readonly words: Int32Array
 
-  /** Addresses or CIDR blocks. Throws a RangeError that names the entry which is no network. */
+  /** Takes addresses or CIDR blocks. Throws a RangeError that names the first invalid entry. */
   constructor(entries: readonly string[]) {
     const bytes = new Uint8Array(entries.length * WORDS * 4)
     entries.forEach((entry, i) => {
@@ -30,7 +30,7 @@ export class Networks {
     this.words = new Int32Array(bytes.buffer)
   }
 
-  /** Raw words of an IPv6 address, or of an IPv4 one as mapped. */
+  /** True if the set contains the address, given as the four words of an IPv6 or IPv4-mapped address. */
   has(a0: number, a1: number, a2: number, a3: number): boolean {
     const { words } = this
     for (let n = 0; n < words.length; n += WORDS)
@@ -46,8 +46,8 @@ export class Networks {
 }
 
 /**
- * Whose headers are believed at a port bound to `host`: the networks given, and on loopback loopback itself,
- * where nobody else can send from.
+ * Returns the networks whose proxy headers are trusted on a port bound to `host`. These are the configured
+ * ones, plus loopback if `host` is a loopback address, which only local processes can reach.
  */
 export function proxiesAt(host: string, trusted: readonly string[]): Networks {
   const loopback = host === '::1' || host.startsWith('127.')

@@ -1,61 +1,64 @@
-// All sockets of a worker: those for clients, and the one for proxies in the worker that has it.
-// Refuses: to know which kind of socket it opens.
+// Opens all sockets of a worker: one per host for clients, and the proxy socket if this worker has it. It
+// works with any socket implementation.
 
 import { SPP_BYTES } from '@skep/wire/proxy-header.ts'
 import { RECEIVE_BYTES } from './slots.ts'
 import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts'
 
-/** Most bytes of a header: PROXY v2 with its TLVs. */
-const HEADER_MOST = 512
+/** Maximum size of a proxy header in bytes: PROXY v2 including its TLVs. */
+const MAX_HEADER_BYTES = 512
 
-export type ProxiedPlace = {
+export type ProxiedListener = {
   readonly host: string
-  /** 0: any free one. */
+  /** 0 picks a free port. */
   readonly port: number
-  /** Networks whose headers are believed, beside loopback on loopback. */
+  /** Networks whose proxy headers are trusted. A loopback listener also trusts loopback. */
   readonly trusted: readonly string[]
-  /** Nobody has asked for it: where the port is taken, there is none. */
+  /** True if the port was not explicitly configured. It is then skipped if it cannot be opened. */
   readonly optional: boolean
 }
 
-/** Null: not to be had, and nobody has asked for it. Throws UdpOpenError. */
+/**
+ * Opens the proxy socket. Returns null if there is none, or if it is optional and unavailable. Otherwise
+ * throws a UdpOpenError on failure.
+ */
 async function openProxied<S extends UdpSocket>(
-  place: ProxiedPlace | null,
+  listener: ProxiedListener | null,
   limits: Limits,
   open: (options: UdpSocketOptions) => S | Promise<S>,
 ): Promise<S | null> {
-  if (place === null) return null
+  if (listener === null) return null
   try {
     return await open({
       ...limits,
-      ...{ host: place.host, port: place.port, reusePort: false },
-      receiveBytes: RECEIVE_BYTES + HEADER_MOST,
+      ...{ host: listener.host, port: listener.port, reusePort: false },
+      receiveBytes: RECEIVE_BYTES + MAX_HEADER_BYTES,
       answerBytes: limits.answerBytes + SPP_BYTES,
     })
   } catch (error) {
-    if (error instanceof UdpOpenError && place.optional) return null
+    if (error instanceof UdpOpenError && listener.optional) return null
     throw error
   }
 }
 
 type Limits = Omit<UdpSocketOptions, 'host' | 'port' | 'reusePort'>
-type Places = {
+type Listeners = {
   readonly hosts: readonly string[]
   readonly port: number
   readonly reusePort: boolean
   readonly limits: Limits
-  readonly proxied: ProxiedPlace | null
+  readonly proxied: ProxiedListener | null
 }
 
-/** Every socket, or none: an open one would keep a thread that was refused another. */
+/** Opens all sockets or none, because a socket left open after a failure would keep the thread alive. */
 export async function openAll<S extends UdpSocket>(
-  { hosts, port, reusePort, limits, proxied: place }: Places,
+  { hosts, port, reusePort, limits, proxied: listener }: Listeners,
   open: (options: UdpSocketOptions) => S | Promise<S>,
 ): Promise<{ sockets: readonly S[]; proxied: S | null; all: readonly S[] }> {
   const sockets: S[] = []
   try {
     for (const host of hosts) sockets.push(await open({ ...limits, host, port, reusePort }))
-    const proxied = await openProxied(place, limits, open)
+    const proxied = await openProxied(listener, limits, open)
     return { sockets, proxied, all: proxied === null ? sockets : [...sockets, proxied] }
   } catch (error) {
     for (const socket of sockets) socket.close()

@@ -1,41 +1,43 @@
-// What a UDP worker is told when it starts, and what it says then. Refuses: anything that runs.
+// Types of the configuration that a UDP worker starts with, and of its startup reply.
 
 import type { StoreBuffers } from '../swarm/layout.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
-import type { ProxiedPlace } from './open.ts'
+import type { ProxiedListener } from './open.ts'
 import type { XdpOpened, XdpShare } from './xdp/share.ts'
 
 export type WorkerLimits = {
-  /** Requests wait for an outcome or for a leader at most this long, milliseconds. */
+  /** Maximum time that a request waits for its commit or for a leader, in milliseconds. */
   readonly parkForMs: number
-  /** Requests an address keeps while there is no leader. */
+  /** Maximum number of requests queued per listening address while there is no leader. */
   readonly waiting: number
-  /** Largest answer, bytes: even, 576 to 1472. */
+  /** Maximum response size in bytes: an even number from 576 to 1472. */
   readonly answerBytes: number
-  /** Datagrams a system call. */
+  /** Maximum number of datagrams per system call. */
   readonly batch: number
-  /** Of each socket, bytes. */
+  /** Receive and send buffer sizes of each socket, in bytes. */
   readonly receiveBufferBytes: number
   readonly sendBufferBytes: number
   /**
-   * Scheduler slice asked for this thread, nanoseconds; a long one lets the replica thread go first. 0: the
-   * system's.
+   * Scheduler time slice to request for this thread, in nanoseconds. A long one lets the replica thread run
+   * first. 0 keeps the system default.
    */
   readonly sliceNanoseconds: number
-  /** How long a steady stream of requests is gathered for one wake-up, microseconds (gather.ts). */
+  /** Delay for coalescing wake-ups under a steady stream of requests, in microseconds (gather.ts). */
   readonly gatherMicroseconds: number
-  /** Changes a second from which on those who ask for most are held to a share; 0: never. */
+  /** Changes per second above which the busiest senders are rate-limited. 0 disables rate limiting. */
   readonly changesPerSecond: number
 }
 
-/** What start.ts hands to a worker. */
-export type WorkerOrders = {
+/** The configuration that start.ts passes to a worker. */
+export type UdpWorkerConfig = {
   readonly name: string
   readonly hosts: readonly string[]
   readonly port: number
-  /** The port for proxies; null: another worker has it, or nobody. */
-  readonly proxied: ProxiedPlace | null
-  /** Queues of an interface that it reads beside its sockets; null: none. */
+  /** The port for proxies. Null if it is disabled or another worker has it. */
+  readonly proxied: ProxiedListener | null
+  /**
+   * The AF_XDP interface queues that this worker reads in addition to its sockets. Null if there are none.
+   */
   readonly xdp: XdpShare | null
   readonly reusePort: boolean
   readonly useDgram: boolean
@@ -46,18 +48,18 @@ export type WorkerOrders = {
   readonly producer: ProducerBuffers
   readonly counters: SharedArrayBuffer
   readonly talkers: SharedArrayBuffer
-  /** Word 0: not 0 when this worker shall drain and end. */
+  /** A nonzero word 0 tells the worker to drain and exit. */
   readonly stop: SharedArrayBuffer
 }
 
-/** What a worker says, once. */
-export type WorkerNews =
+/** The single message that a worker sends after startup. */
+export type UdpWorkerStartup =
   | {
       readonly kind: 'ready'
       readonly receiveBufferBytes: readonly number[]
-      /** Of the port for proxies; 0: none. */
+      /** The bound port for proxies, or 0 if there is none. */
       readonly proxiedPort: number
-      /** Queues served by AF_XDP, and why others are not. */
+      /** The queues served by AF_XDP, and the reason why others are not. */
       readonly xdp: Pick<XdpOpened, 'queues' | 'fault'>
     }
   | {

@@ -1,4 +1,4 @@
-// The packet code without a socket: what the field's odd clients send, limits, and random bytes.
+// Tests the packet handler without a socket: quirks of real clients, limits and random input.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -18,7 +18,7 @@ import { LocalReplica } from './local-replica.case.ts'
 
 const raw = (text: string): Uint8Array => (text.includes(':') ? parseIPv6(text) : parseIPv4(text))!
 
-/** Clients of a tracker whose changes are applied when `commit` is called. */
+/** Creates a tracker whose changes are applied when `commit` is called, with helpers that act as clients. */
 function tracker(
   settings: Partial<Settings> = {},
   options: { answerBytes?: number; parked?: number; details?: boolean; budget?: Budget } = {},
@@ -28,8 +28,8 @@ function tracker(
   replica.serve(producer)
   const bench = packetBench(replica.buffers, { producer, parkForMs: 3500, ...options })
   const connect = (from: string): Uint8Array => {
-    const answer = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), raw(from), 1)
-    return answer!.slice(8, 16)
+    const response = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), raw(from), 1)
+    return response!.slice(8, 16)
   }
   const bytes = (from: string, fields: Partial<AnnounceRequest>): Uint8Array =>
     encodeRequest({
@@ -50,8 +50,8 @@ function tracker(
       ...fields,
     })
   const family = (from: string) => (from.includes(':') && !from.includes('.') ? 6 : 4)
-  const decode = (from: string, answer: Uint8Array | null): Answer | null =>
-    answer === null ? null : (decodeAnswer(answer, family(from)) as Answer)
+  const decode = (from: string, response: Uint8Array | null): Answer | null =>
+    response === null ? null : (decodeAnswer(response, family(from)) as Answer)
   const commit = () => {
     bench.ring.publish()
     bench.touches.publish()
@@ -64,18 +64,18 @@ function tracker(
     return decode(from, bench.resolve(APPLIED))
   }
   const peers = (from: string, fields: Partial<AnnounceRequest> = {}): string[] => {
-    const answer = ask(from, fields)
-    assert.equal(answer?.kind, 'announce')
-    return answer!.kind === 'announce' ? answer!.peers.map((p) => `${p.address}:${p.port}`).sort() : []
+    const response = ask(from, fields)
+    assert.equal(response?.kind, 'announce')
+    return response!.kind === 'announce' ? response!.peers.map((p) => `${p.address}:${p.port}`).sort() : []
   }
   return { replica, bench, bytes, ask, peers, decode, commit }
 }
 
 const count = (bench: PacketBench, name: UdpCounter): number => bench.counts[UDP_COUNTERS.indexOf(name)]!
-const fault = (answer: Answer | null): string =>
-  answer?.kind === 'error' ? answer.message : `no error: ${answer?.kind}`
+const errorMessageOf = (response: Answer | null): string =>
+  response?.kind === 'error' ? response.message : `no error: ${response?.kind}`
 
-test('an IPv4 client on an IPv6 socket is the same peer, and gets 6-byte peers', () => {
+test('treats an IPv4-mapped client as the same IPv4 peer and sends it 6-byte peers', () => {
   const { peers } = tracker()
   peers('5.6.7.8', { port: 1 })
   assert.deepEqual(peers('::ffff:5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
@@ -87,13 +87,13 @@ test('an IPv4 client on an IPv6 socket is the same peer, and gets 6-byte peers',
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
 })
 
-test('the `ip` field is not believed', () => {
+test('ignores the `ip` field', () => {
   const { peers } = tracker()
   peers('5.6.7.8', { ip: 0x01010101, port: 1 })
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
 })
 
-test('who announces port 0 hears of the others, and none of them hears of it', () => {
+test('returns peers to a client with port 0 but does not store it', () => {
   const { peers, ask, bench } = tracker()
   peers('5.6.7.8', { port: 1 })
   assert.deepEqual(peers('5.6.7.9', { port: 0 }), ['5.6.7.8:1'])
@@ -103,7 +103,7 @@ test('who announces port 0 hears of the others, and none of them hears of it', (
   assert.equal(count(bench, 'parked'), 1)
 })
 
-test('events nobody knows, and `paused`, are plain announces', () => {
+test('treats unknown events and `paused` as regular announces', () => {
   const { peers, bench } = tracker()
   peers('5.6.7.8', { event: 4, port: 1 })
   peers('5.6.7.9', { event: 0xdeadbeef, port: 2 })
@@ -111,7 +111,7 @@ test('events nobody knows, and `paused`, are plain announces', () => {
   assert.equal(count(bench, 'errors'), 0)
 })
 
-test('a refresh is answered at once, without a change and with one touch a time bucket', () => {
+test('responds to a refresh at once, without a change and with one refresh word per time bucket', () => {
   const { peers, bench, replica, commit } = tracker()
   peers('5.6.7.8')
   replica.advance(1000)
@@ -127,7 +127,7 @@ test('a refresh is answered at once, without a change and with one touch a time 
   assert.equal(count(bench, 'touches'), 3)
 })
 
-test('an event is answered from the log, whatever the table here says: the client may come from elsewhere', () => {
+test('commits every announce with an event, because the local table may be behind', () => {
   const { ask, bench, replica } = tracker()
   const stopped = ask('5.6.7.8', { event: 3 })
   assert.ok(stopped?.kind === 'announce' && stopped.leechers === 0)
@@ -142,11 +142,11 @@ test('an event is answered from the log, whatever the table here says: the clien
   assert.equal(replica.store.counter('completions'), 1)
 })
 
-test('a client that draws a key for each announce, as aria2 does, refreshes without a change', () => {
+test('a client that sends a new key with every announce, like aria2, refreshes without a change', () => {
   const { ask, peers, bench, replica, commit } = tracker()
   for (let key = 1; key <= 50; key++) {
-    const answer = ask('5.6.7.8', { key, event: key === 1 ? 2 : 0 })
-    assert.ok(answer?.kind === 'announce' && answer.leechers === 1, 'counted once')
+    const response = ask('5.6.7.8', { key, event: key === 1 ? 2 : 0 })
+    assert.ok(response?.kind === 'announce' && response.leechers === 1, 'counted once')
     commit()
     for (let step = 0; step < 16; step++) replica.advance(1000)
   }
@@ -155,21 +155,21 @@ test('a client that draws a key for each announce, as aria2 does, refreshes with
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:6881'])
 })
 
-test('a torrent that was forbidden while its announce waited is refused; who leaves one is let go', () => {
+test('rejects a pending announce whose torrent gets denied, but still removes a stopping peer', () => {
   const { ask, bench, bytes, replica, decode, commit } = tracker()
   ask('5.6.7.8')
   assert.equal(bench.handle(bytes('5.6.7.9', { port: 2 }), raw('5.6.7.9'), 1), null)
   replica.propose(accessEntry(DENY, 'add', 0, hash20(1)))
   commit()
-  assert.match(fault(decode('5.6.7.9', bench.resolve(APPLIED))), /not allowed/)
-  assert.match(fault(ask('5.6.7.9', { port: 2 })), /not allowed/)
+  assert.match(errorMessageOf(decode('5.6.7.9', bench.resolve(APPLIED))), /not allowed/)
+  assert.match(errorMessageOf(ask('5.6.7.9', { port: 2 })), /not allowed/)
   assert.equal(count(bench, 'parked'), 2)
-  assert.match(fault(ask('5.6.7.8', { event: 3 })), /not allowed/)
+  assert.match(errorMessageOf(ask('5.6.7.8', { event: 3 })), /not allowed/)
   assert.equal(count(bench, 'parked'), 3)
   assert.equal(replica.store.counter('leaves'), 1)
 })
 
-test('numwant: -1 means the default, 0 none, more than fit as many as fit, of either family', () => {
+test('numwant is the default if negative, and is capped by the response size in both families', () => {
   const { peers } = tracker({ numwantMax: 1000, numwantDefault: 7 }, { answerBytes: 576 })
   for (let i = 0; i < 120; i++) {
     peers(`5.6.8.${i}`, { port: 1 })
@@ -183,11 +183,14 @@ test('numwant: -1 means the default, 0 none, more than fit as many as fit, of ei
   assert.equal(peers('5.6.8.0', { port: 1, numWant: -(2 ** 31) }).length, 7)
 })
 
-test('private addresses: refused where the cluster says so; nobody hears of addresses that cannot exist; both are counted as that', () => {
+test('rejects and counts bogon addresses, and private addresses where they are disabled', () => {
   const off = tracker({ allowPrivate: 'off' })
-  assert.equal(fault(off.ask('192.168.1.2')), '192.168.1.2 is private, and private peers are not taken here')
   assert.equal(
-    fault(off.ask('fd00::1')),
+    errorMessageOf(off.ask('192.168.1.2')),
+    '192.168.1.2 is private, and private peers are not taken here',
+  )
+  assert.equal(
+    errorMessageOf(off.ask('fd00::1')),
     'fd00:0:0:0:0:0:0:1 is private, and private peers are not taken here',
   )
   assert.equal(off.ask('5.6.7.8')?.kind, 'announce')
@@ -196,7 +199,7 @@ test('private addresses: refused where the cluster says so; nobody hears of addr
   assert.deepEqual(auto.peers('5.6.7.8'), [], 'a public asker learns nothing of private peers')
   assert.deepEqual(auto.peers('192.168.1.3'), ['192.168.1.2:6881', '5.6.7.8:6881'])
   for (const from of ['0.1.2.3', '224.0.0.1', '255.255.255.255', 'ff02::1'])
-    assert.match(fault(auto.ask(from)), /cannot be the address of a peer/)
+    assert.match(errorMessageOf(auto.ask(from)), /cannot be the address of a peer/)
   for (const [bench, refused] of [
     [off.bench, 2],
     [auto.bench, 4],
@@ -204,58 +207,65 @@ test('private addresses: refused where the cluster says so; nobody hears of addr
     assert.deepEqual([count(bench, 'refusedAddress'), count(bench, 'malformed')], [refused, 0])
 })
 
-test('intervals are spread over the last tenth', () => {
+test('jitters the interval between 90 and 100 %', () => {
   const { bench, ask } = tracker()
   bench.begin(0, 1000)
   const seen = new Set<number>()
   for (let i = 0; i < 500; i++) {
-    const answer = ask('5.6.7.8', { event: 0 })
-    assert.ok(answer?.kind === 'announce' && answer.intervalSeconds > 900 && answer.intervalSeconds <= 1000)
-    seen.add(answer.intervalSeconds)
+    const response = ask('5.6.7.8', { event: 0 })
+    assert.ok(
+      response?.kind === 'announce' && response.intervalSeconds > 900 && response.intervalSeconds <= 1000,
+    )
+    seen.add(response.intervalSeconds)
   }
   assert.ok(seen.size > 80, `${seen.size} different ones`)
 })
 
-test('those whose joins were not stored come again soon, and not all at once', () => {
+test('gives rate-limited clients a short, jittered interval', () => {
   const budget = Object.assign(new Budget(1, 1), { grants: () => false })
   const { bench, bytes, decode } = tracker({}, { budget })
   const seen = new Set<number>()
   for (let port = 1; port <= 200; port++) {
-    const answer = decode('5.6.7.8', bench.handle(bytes('5.6.7.8', { port }), raw('5.6.7.8'), 1))
-    assert.ok(answer?.kind === 'announce' && answer.intervalSeconds > 270 && answer.intervalSeconds <= 300)
-    seen.add(answer.intervalSeconds)
+    const response = decode('5.6.7.8', bench.handle(bytes('5.6.7.8', { port }), raw('5.6.7.8'), 1))
+    assert.ok(
+      response?.kind === 'announce' && response.intervalSeconds > 270 && response.intervalSeconds <= 300,
+    )
+    seen.add(response.intervalSeconds)
   }
   assert.equal(count(bench, 'notStored'), 200)
   assert.ok(seen.size > 20, `${seen.size} different ones`)
 })
 
-test('outcomes: an error for refused, nothing for unknown and late, each frees its place', () => {
+test('sends an error for a rejected change and nothing for an unknown or timed-out one, and frees each slot', () => {
   const { bench, bytes, decode } = tracker({}, { parked: 4 })
   const from = '5.6.7.8'
-  const park = (port: number) => bench.handle(bytes(from, { port }), raw(from), 1)
-  for (let port = 1; port <= 5; port++) assert.equal(park(port), null)
+  const sendChange = (port: number) => bench.handle(bytes(from, { port }), raw(from), 1)
+  for (let port = 1; port <= 5; port++) assert.equal(sendChange(port), null)
   assert.equal(count(bench, 'parkedFull'), 2)
-  assert.match(fault(decode(from, bench.resolve(REFUSED))), /try again/)
+  assert.match(errorMessageOf(decode(from, bench.resolve(REFUSED))), /try again/)
   assert.equal(bench.resolve(UNKNOWN), null)
   bench.begin(3501, 1800)
   assert.equal(bench.resolve(APPLIED), null)
   assert.equal(count(bench, 'late'), 1)
   assert.equal(bench.parked, 0)
-  for (let port = 1; port <= 3; port++) park(port)
+  for (let port = 1; port <= 3; port++) sendChange(port)
   assert.equal(bench.parked, 3)
   bench.begin(3501, 1800, true)
-  assert.match(fault(decode(from, bench.handle(bytes(from, { port: 9 }), raw(from), 1))), /try again/)
+  assert.match(
+    errorMessageOf(decode(from, bench.handle(bytes(from, { port: 9 }), raw(from), 1))),
+    /try again/,
+  )
 })
 
-test('a scrape is answered in order, as many as 1,200 bytes and BEP 15 allow', () => {
+test('responds to a scrape in order, with as many torrents as BEP 15 and the response size allow', () => {
   const { bench, ask, decode, bytes } = tracker()
   ask('5.6.7.8', { infoHash: hash20(40), left: 0n })
   const id = new DataView(bytes('5.6.7.8', {}).buffer).getBigUint64(0)
   const infoHashes = Array.from({ length: 74 }, (_, i) => hash20(i))
   const request = encodeRequest({ kind: 'scrape', connectionId: id, transactionId: 3, infoHashes })
-  const answer = decode('5.6.7.8', bench.handle(request, raw('5.6.7.8'), 1))
-  assert.ok(answer?.kind === 'scrape' && answer.counts.length === 74)
-  for (const [i, counts] of answer.counts.entries()) assert.equal(counts.seeders, i === 40 ? 1 : 0)
+  const response = decode('5.6.7.8', bench.handle(request, raw('5.6.7.8'), 1))
+  assert.ok(response?.kind === 'scrape' && response.counts.length === 74)
+  for (const [i, counts] of response.counts.entries()) assert.equal(counts.seeders, i === 40 ? 1 : 0)
   const ragged = decode('5.6.7.8', bench.handle(request.subarray(0, 16 + 20 + 19), raw('5.6.7.8'), 1))
   assert.ok(ragged?.kind === 'scrape' && ragged.counts.length === 1)
   const small = tracker({}, { answerBytes: 576 })
@@ -263,7 +273,7 @@ test('a scrape is answered in order, as many as 1,200 bytes and BEP 15 allow', (
   assert.ok(cut?.kind === 'scrape' && cut.counts.length === 47, 'as many as fit')
 })
 
-test('peer details reach the record where they are kept', () => {
+test('copies peer details into the change record when the table stores them', () => {
   const { ask, replica, bench } = tracker({}, { details: true })
   ask('5.6.7.8', { peerId: hash20(5), key: 1, port: 77 })
   const words = new Uint8Array(bench.ring.words.buffer, bench.ring.words.byteOffset)
@@ -271,7 +281,7 @@ test('peer details reach the record where they are kept', () => {
   assert.equal(replica.store.peerCount, 1)
 })
 
-test('random datagrams: no throw, no answer too large, no parked place lost', () => {
+test('random datagrams cause no exception, oversized response or leaked pending slot', () => {
   const bench = fuzzBench()
   const random = new Random(20260101)
   const bytes = new Uint8Array(1600)
@@ -279,7 +289,7 @@ test('random datagrams: no throw, no answer too large, no parked place lost', ()
     const lengths = [0, 1, 16, 17, 37, 99, 99, 99, 120, 1500]
     const length = lengths[random.between(0, lengths.length - 1)]!
     for (let i = 0; i < length && i < 130; i++) bytes[i] = random.between(0, 255)
-    // Few info_hashes, or nothing would ever meet.
+    // Use few info_hashes, so that peers share swarms.
     if (length === 99) bytes.fill(bytes[17]! & 3, 17, 37)
     fuzzDatagram(bench, bytes.subarray(0, length))
   }

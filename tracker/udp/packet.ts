@@ -1,58 +1,65 @@
-// The tracker's UDP protocol (BEP 15) at offsets in the batch buffers: what to do with one datagram. The hot
-// path: numbers and buffers only, nothing is allocated for a packet. Refuses: to answer more than was asked
-// to an address that has proven nothing; to believe the `ip` field; to look at BEP 41 options unless tickets
-// are on (tickets.ts); sockets and clocks.
+// The UDP tracker protocol (BEP 15): handles one datagram in place in the batch buffers. This is the hot path
+// and allocates nothing per packet. To prevent amplification, a sender without a valid connection ID never
+// gets more bytes than it sent. The `ip` field is ignored, and BEP 41 options are read only if passkeys are
+// enabled (tickets.ts).
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES, SCRAPE_MOST } from '@skep/wire/udp-tracker.ts'
-import { type Budget, HELD_SECONDS } from '../budget/budget.ts'
+import { type Budget, RATE_LIMITED_INTERVAL_SECONDS } from '../budget/budget.ts'
 import { Gate } from '../credentials/gate.ts'
-import { ADMITTED, MISSING_BY_UDP } from '../credentials/refusals.ts'
-import { addressClass4, addressClass6, addressRefusal, BOGON, PRIVATE, PUBLIC } from '../swarm/address.ts'
+import { ADMITTED, MISSING_OVER_UDP } from '../credentials/refusals.ts'
+import {
+  addressClass4,
+  addressClass6,
+  addressRejectionMessage,
+  BOGON,
+  PRIVATE,
+  PUBLIC,
+} from '../swarm/address.ts'
 import { type Announcer, BUSY, DENIED, NONE, REFRESH } from '../swarm/announce.ts'
 import * as change from '../swarm/change.ts'
 import type { ConnectionIds } from '../swarm/connection-id.ts'
-import { TICKETS_OFF, TICKETS_REQUIRED } from '../swarm/credentials.ts'
-import { peersAnAddress } from '../swarm/room.ts'
+import { PASSKEYS_OFF, PASSKEYS_REQUIRED } from '../swarm/credentials.ts'
+import { maxPeersPerAddress } from '../swarm/room.ts'
 import type { Store } from '../swarm/store.ts'
 import { APPLIED, REFUSED } from '../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../threads/ring.ts'
-import { Ahead } from './ahead.ts'
+import { UdpPrefetcher } from './ahead.ts'
 import {
   ANNOUNCES,
   BAD_ACTION,
   BAD_CONNECTION_ID,
   BAD_MAGIC,
   BUSY_SWARMS,
+  COMMIT_TIMEOUTS,
+  COMMITS_AWAITED,
   COMMITTED,
   CONNECTS,
   type Counts,
   DENIALS,
   ERRORS,
-  LATE,
   MALFORMED,
   NOT_STORED,
-  PARKED,
-  PARKED_FULL,
+  PENDING_FULL,
   PRIVATE_ANNOUNCES,
+  REFRESHES_DROPPED,
+  REFRESHES_QUEUED,
   REFUSALS,
   REFUSED_ADDRESS,
-  REFUSED_TICKET,
+  REJECTED_PASSKEY,
   SCRAPES,
   TOO_SHORT,
-  TOUCHES,
-  TOUCHES_DROPPED,
   UNKNOWNS,
 } from './counters.ts'
 import type { Pending } from './pending.ts'
 import { ADDRESS_WORDS, type Inbox, type Outbox } from './slots.ts'
-import { TICKET_ERRORS, Tickets } from './tickets.ts'
+import { AUTH_ERRORS, UdpPasskeys } from './tickets.ts'
 import * as bep15 from './words.ts'
 
 const { COMPLETED, IPV6, LEAVE, PUT, peerTag, SEEDER, STARTED } = change
 const { ANNOUNCE, CONNECT, ERROR, EVENT_COMPLETED, EVENT_STARTED, EVENT_STOPPED } = bep15
 const { looksLikeConnect, MAGIC_HI, MAGIC_LO, SCRAPE, swap } = bep15
 
-/** Families of peers, as Announcer takes them. */
+/** Address family masks, as Announcer takes them. */
 const ONLY4 = 1
 const ONLY6 = 2
 
@@ -70,13 +77,13 @@ export type PacketParts = {
   readonly touches: WordRing
   readonly pending: Pending
   readonly counts: Counts
-  /** Of the intervals' jitter; any number. */
+  /** Seed for the interval jitter. Any number works. */
   readonly seed: number
-  /** Largest answer, bytes; even. */
+  /** Maximum response size in bytes. Must be even. */
   readonly answerBytes: number
-  /** Answers of parked requests leave within this, or not at all. */
+  /** A request that waits for its commit gets no response after this many milliseconds. */
   readonly parkForMs: number
-  /** Whose changes are not stored while there are too many; null: all are. */
+  /** The rate limiter for changes. Null disables rate limiting. */
   readonly budget: Budget | null
 }
 
@@ -90,22 +97,24 @@ export class Packets {
   declare private readonly counts: Counts
   declare private readonly parkForMs: number
   declare private readonly budget: Budget | null
-  declare private readonly peers4Most: number
-  declare private readonly peers6Most: number
-  declare private readonly scrapeMost: number
+  declare private readonly maxPeers4: number
+  declare private readonly maxPeers6: number
+  declare private readonly maxScrapeHashes: number
   declare private readonly gate: Gate
-  declare private readonly tickets: Tickets
-  /** The setting `tickets`. */
-  private ticketMode = TICKETS_OFF
-  /** Changes bring peer_id, key and amounts. */
+  declare private readonly passkeys: UdpPasskeys
+  /** The passkey mode (the `tickets` setting). */
+  private currentPasskeyMode = PASSKEYS_OFF
+  /** True if change records include peer_id, key and transfer totals. */
   private details = false
-  /** `handle` found the writer in the swarm: the same datagram is to come once more, in a moment. */
+  /** Set by `handle` if the swarm was being written. The caller should retry the datagram shortly. */
   putOff = false
-  /** Such a one comes again: it is counted already... */
+  /** Set by the caller for a retry, so that the datagram is not counted twice. */
   again = false
-  /** ...and is not put off any more, but goes through the log, as a change does. */
+  /**
+   * Set by the caller for the last retry. If the swarm is still busy, the announce is committed as a change.
+   */
   insists = false
-  declare readonly ahead: Ahead
+  declare readonly ahead: UdpPrefetcher
   declare private random: number
   private nowMs = 0
   private intervalSeconds = 1800
@@ -125,44 +134,47 @@ export class Packets {
     this.counts = parts.counts
     this.parkForMs = parts.parkForMs
     this.budget = parts.budget
-    this.peers4Most = Math.floor((parts.answerBytes - 20) / 6)
-    this.peers6Most = Math.floor((parts.answerBytes - 20) / 18)
-    this.scrapeMost = Math.min(SCRAPE_MOST, Math.floor((parts.answerBytes - 8) / 12))
-    this.ahead = new Ahead(parts)
+    this.maxPeers4 = Math.floor((parts.answerBytes - 20) / 6)
+    this.maxPeers6 = Math.floor((parts.answerBytes - 20) / 18)
+    this.maxScrapeHashes = Math.min(SCRAPE_MOST, Math.floor((parts.answerBytes - 8) / 12))
+    this.ahead = new UdpPrefetcher(parts)
     this.gate = new Gate(parts.store)
-    this.tickets = new Tickets(parts.store, this.gate)
+    this.passkeys = new UdpPasskeys(parts.store, this.gate)
     this.random = parts.seed | 0 || 88172645
     this.readSettings()
   }
 
-  /** Once a batch: time and interval, and whether changes are refused because nothing can be stored. */
+  /**
+   * Sets the time and the interval. `storeFull` rejects all changes because nothing can be stored. Call once
+   * per batch.
+   */
   begin(nowMs: number, intervalSeconds: number, graceWindows: number, storeFull: boolean): void {
     this.nowMs = nowMs
     this.intervalSeconds = intervalSeconds
     this.storeFull = storeFull
-    // Workers open before their cluster is born: until then there are no settings, and nobody would get
-    // peers.
+    // Workers start before the cluster is bootstrapped. Until then all settings are zero and no client would
+    // get peers.
     if (this.want4 === 0) this.readSettings()
     this.ids.refresh(graceWindows, nowMs)
     this.budget?.look(nowMs, this.pending.count)
   }
 
-  /** Twice a second: the settings in the log that front ends obey. */
+  /** Reloads the replicated settings. Call twice per second. */
   readSettings(): void {
     this.gate.refresh()
-    this.ticketMode = this.gate.mode
-    this.details = this.ticketMode !== TICKETS_OFF || this.store.buffers.limits.details
+    this.currentPasskeyMode = this.gate.mode
+    this.details = this.currentPasskeyMode !== PASSKEYS_OFF || this.store.buffers.limits.details
     const { numwantDefault, numwantMax, allowPrivate } = this.store.settings
     this.numwantDefault = numwantDefault
-    this.want4 = Math.min(numwantMax, this.peers4Most)
-    this.want6 = Math.min(numwantMax, this.peers6Most)
+    this.want4 = Math.min(numwantMax, this.maxPeers4)
+    this.want6 = Math.min(numwantMax, this.maxPeers6)
     this.refusePrivate = allowPrivate === 'off'
-    if (this.budget !== null) this.budget.ownedMost = peersAnAddress(this.store)
+    if (this.budget !== null) this.budget.ownedMost = maxPeersPerAddress(this.store)
   }
 
   /**
-   * Is datagram i a connect that can be answered? It needs no leader and no lease, only the key: IDs are the
-   * cluster's and say nothing about a swarm.
+   * True if datagram `i` is a connect request that can be served. That needs only the connection ID key, and
+   * no leader or lease, because an ID reveals nothing about a swarm.
    */
   isConnect(inbox: Inbox, i: number): boolean {
     return this.ids.known && looksLikeConnect(inbox, i)
@@ -172,22 +184,22 @@ export class Packets {
     return this.ids.known
   }
 
-  /** Connects are answered now without a lease. */
+  /** Records that connect requests are being served without a lease. */
   lend(): void {
     this.ids.lend()
   }
 
   /**
-   * Decides on datagram i of the inbox. An answer is written into the outbox's next slot, without its
-   * address: its bytes are returned. 0: no answer, or none yet. `socket`: where an answer that waits will go
-   * out.
+   * Handles datagram `i` of the inbox. Writes the response payload to the outbox's next slot and returns its
+   * length; the caller adds the address. Returns 0 if there is no response, or none yet. `socket` identifies
+   * the socket for a deferred response.
    */
   handle(inbox: Inbox, i: number, outbox: Outbox, socket: number): number {
     const length = inbox.lengths[i * 16 + 14]!
     const words = inbox.words
     const w = i * inbox.strideWords
     if (length < CONNECT_BYTES) {
-      // Below 0: taken away by guard.ts, which has counted it.
+      // A negative length means that guard.ts has removed and counted the datagram.
       if (length >= 0) this.counts[TOO_SHORT]!++
       return 0
     }
@@ -204,7 +216,7 @@ export class Packets {
       a3 = inbox.from[f + 5]!
       v6 = true
       if ((a0 | a1) === 0 && a2 === -65536) {
-        // ::ffff:0:0/96 is an IPv4 client on a socket of both families: it is one peer, however it comes.
+        // ::ffff:0:0/96 is an IPv4 client on a dual-stack socket. Treat it as the same IPv4 peer.
         a0 = a3
         a2 = a3 = 0
         v6 = false
@@ -232,15 +244,15 @@ export class Packets {
     }
     if (action === ANNOUNCE) {
       this.ahead.take(i)
-      if (length < ANNOUNCE_BYTES) return this.fault(outbox, words[w + 3]!, CUT_SHORT, MALFORMED)
-      if (this.ticketMode !== TICKETS_OFF) {
-        const why = this.tickets.judge(inbox, i)
-        if (why !== ADMITTED) return this.turnAway(outbox, words[w + 3]!, why)
+      if (length < ANNOUNCE_BYTES) return this.writeError(outbox, words[w + 3]!, CUT_SHORT, MALFORMED)
+      if (this.currentPasskeyMode !== PASSKEYS_OFF) {
+        const why = this.passkeys.judge(inbox, i)
+        if (why !== ADMITTED) return this.writeAuthError(outbox, words[w + 3]!, why)
       }
       return this.announce(inbox, i, outbox, socket, a0, a1, a2, a3, v6)
     }
     if (action === SCRAPE) return this.scrape(words, w, length, outbox)
-    return this.fault(outbox, words[w + 3]!, UNKNOWN_ACTION, BAD_ACTION)
+    return this.writeError(outbox, words[w + 3]!, UNKNOWN_ACTION, BAD_ACTION)
   }
 
   private announce(
@@ -261,12 +273,12 @@ export class Packets {
     const kind = v6 ? addressClass6(a0, a1, a2, a3) : addressClass4(a0)
     if (!this.again) this.count(kind)
     if (kind === BOGON || (kind === PRIVATE && this.refusePrivate))
-      return this.badAddress(outbox, transaction, addressRefusal(kind, v6, [a0, a1, a2, a3]))
+      return this.badAddress(outbox, transaction, addressRejectionMessage(kind, v6, [a0, a1, a2, a3]))
 
-    const most = v6 ? this.want6 : this.want4
-    const asked = swap(words[w + 23]!)
-    let want = asked < 0 ? this.numwantDefault : asked
-    if (want > most) want = most
+    const maxPeers = v6 ? this.want6 : this.want4
+    const numwant = swap(words[w + 23]!)
+    let want = numwant < 0 ? this.numwantDefault : numwant
+    if (want > maxPeers) want = maxPeers
     const event = words[w + 20]!
     let word0 = (port << 16) | (event === EVENT_STOPPED ? LEAVE : PUT)
     if ((words[w + 16]! | words[w + 17]!) === 0) word0 |= SEEDER
@@ -274,7 +286,8 @@ export class Packets {
     else if (event === EVENT_STARTED) word0 |= STARTED
     if (v6) word0 |= IPV6
 
-    // The record is written where it would be taken from; if nothing changes, the next request overwrites it.
+    // Build the record directly in the ring's next slot. If it is not a change, the next request overwrites
+    // it.
     const ring = this.ring.words
     const at = this.ring.at(this.ring.tail)
     ring[at + 1] = a0 | 0
@@ -293,24 +306,24 @@ export class Packets {
       words[w + 13]!,
       key,
     )
-    if (this.details) word0 |= this.tickets.writeDetails(ring, at, words, w)
+    if (this.details) word0 |= this.passkeys.writeDetails(ring, at, words, w)
     ring[at] = word0
 
     const families = v6 ? ONLY6 : ONLY4
     const o = outbox.count * outbox.strideWords
-    const what = this.announcer.announce(ring, at, want, families, outbox.halves, o * 2 + 10)
-    if (what === REFRESH) this.touch()
-    else if (what === DENIED) return this.fault(outbox, transaction, NOT_ALLOWED, DENIALS)
-    else if (what !== NONE) {
-      if (what === BUSY && !this.insists) return this.postpone()
+    const decision = this.announcer.announce(ring, at, want, families, outbox.halves, o * 2 + 10)
+    if (decision === REFRESH) this.queueRefresh()
+    else if (decision === DENIED) return this.writeError(outbox, transaction, NOT_ALLOWED, DENIALS)
+    else if (decision !== NONE) {
+      if (decision === BUSY && !this.insists) return this.postpone()
       if (port !== 0 && this.mayChange(a0, a1, v6, words[w + 5]!))
-        return this.park(inbox, i, outbox, socket, transaction, want, families)
-      // Who has no port cannot be a peer, but may know who is; and so may who asks too much.
+        return this.awaitCommit(inbox, i, outbox, socket, transaction, want, families)
+      // Clients with port 0 and rate-limited clients are not stored, but still get peers.
       if (!this.announcer.answer(ring, at, want, families, outbox.halves, o * 2 + 10))
         return this.insists ? 0 : this.postpone()
-      if (port !== 0) return this.held(outbox, o, transaction)
+      if (port !== 0) return this.respondRateLimited(outbox, o, transaction)
     }
-    return this.head(outbox, o, transaction)
+    return this.writeAnnounceHeader(outbox, o, transaction)
   }
 
   private count(addressClass: number): void {
@@ -328,26 +341,31 @@ export class Packets {
     return this.budget === null || this.budget.grants(a0, a1, v6, torrent, this.again ? 0 : 1)
   }
 
-  private held(outbox: Outbox, o: number, transaction: number): number {
+  private respondRateLimited(outbox: Outbox, o: number, transaction: number): number {
     this.counts[NOT_STORED]!++
-    return this.head(outbox, o, transaction, Math.min(HELD_SECONDS, this.intervalSeconds))
+    return this.writeAnnounceHeader(
+      outbox,
+      o,
+      transaction,
+      Math.min(RATE_LIMITED_INTERVAL_SECONDS, this.intervalSeconds),
+    )
   }
 
-  /** An IPv4 address is one word: nobody reads the three others. */
+  /** Writes the other three words of an IPv6 address. For IPv4 they are never read. */
   private restOf6(ring: Int32Array, at: number, a1: number, a2: number, a3: number): void {
     ring[at + 2] = a1
     ring[at + 3] = a2
     ring[at + 4] = a3
   }
 
-  private touch(): void {
-    this.counts[TOUCHES]!++
+  private queueRefresh(): void {
+    this.counts[REFRESHES_QUEUED]!++
     if (this.touches.room(1) > 0) this.touches.push(this.announcer.touch)
-    else this.counts[TOUCHES_DROPPED]!++
+    else this.counts[REFRESHES_DROPPED]!++
   }
 
-  /** The record in the ring becomes a change; its answer waits for it. */
-  private park(
+  /** Queues the record in the ring as a change and defers the response until it is committed. */
+  private awaitCommit(
     inbox: Inbox,
     i: number,
     outbox: Outbox,
@@ -356,12 +374,12 @@ export class Packets {
     want: number,
     families: number,
   ): number {
-    if (this.storeFull) return this.fault(outbox, transaction, TRY_AGAIN, REFUSALS)
+    if (this.storeFull) return this.writeError(outbox, transaction, TRY_AGAIN, REFUSALS)
     if (this.pending.full) {
-      this.counts[PARKED_FULL]!++
+      this.counts[PENDING_FULL]!++
       return 0
     }
-    this.counts[PARKED]!++
+    this.counts[COMMITS_AWAITED]!++
     const sequence = this.ring.tail
     this.pending.park(sequence, inbox, i, socket, transaction, want, families, this.nowMs)
     this.ring.tail = (sequence + 1) | 0
@@ -369,18 +387,23 @@ export class Packets {
   }
 
   /**
-   * The first 20 bytes of an announce answer, around what the Announcer has found. Returns the answer's
-   * bytes.
+   * Writes the 20-byte header of an announce response, whose peers the Announcer has already written. Returns
+   * the response length.
    */
-  private head(outbox: Outbox, o: number, transaction: number, whole = this.intervalSeconds): number {
+  private writeAnnounceHeader(
+    outbox: Outbox,
+    o: number,
+    transaction: number,
+    baseInterval = this.intervalSeconds,
+  ): number {
     const { announcer } = this
     let r = this.random
     r ^= r << 13
     r ^= r >>> 17
     r ^= r << 5
     this.random = r
-    // 0.9 to 1.0 of the interval, so that clients that came together do not come back together.
-    const interval = whole - (((r >>> 16) * ((whole / 10) | 0)) >>> 16)
+    // Use 90 to 100 % of the interval, so that clients that arrived together do not return together.
+    const interval = baseInterval - (((r >>> 16) * ((baseInterval / 10) | 0)) >>> 16)
     const out = outbox.words
     out[o] = ANNOUNCE
     out[o + 1] = transaction | 0
@@ -392,10 +415,11 @@ export class Packets {
 
   private scrape(words: Int32Array, w: number, length: number, outbox: Outbox): number {
     let n = ((length - 16) / 20) | 0
-    if (n === 0) return this.fault(outbox, words[w + 3]!, CUT_SHORT, MALFORMED)
-    if (n > this.scrapeMost) n = this.scrapeMost
+    if (n === 0) return this.writeError(outbox, words[w + 3]!, CUT_SHORT, MALFORMED)
+    if (n > this.maxScrapeHashes) n = this.maxScrapeHashes
     this.counts[SCRAPES]!++
-    if (this.ticketMode === TICKETS_REQUIRED) return this.turnAway(outbox, words[w + 3]!, MISSING_BY_UDP)
+    if (this.currentPasskeyMode === PASSKEYS_REQUIRED)
+      return this.writeAuthError(outbox, words[w + 3]!, MISSING_OVER_UDP)
     const { announcer } = this
     const out = outbox.words
     let o = outbox.count * outbox.strideWords
@@ -410,16 +434,16 @@ export class Packets {
     return 8 + 12 * n
   }
 
-  /** An error answer; only ever to an address that has proven itself by its connection ID. */
+  /** Writes an error response. Errors are sent only to senders with a valid connection ID. */
   private badAddress(outbox: Outbox, transaction: number, why: string): number {
-    return this.fault(outbox, transaction, message(why), REFUSED_ADDRESS)
+    return this.writeError(outbox, transaction, message(why), REFUSED_ADDRESS)
   }
 
-  private turnAway(outbox: Outbox, transaction: number, why: number): number {
-    return this.fault(outbox, transaction, TICKET_ERRORS[why]!, REFUSED_TICKET)
+  private writeAuthError(outbox: Outbox, transaction: number, why: number): number {
+    return this.writeError(outbox, transaction, AUTH_ERRORS[why]!, REJECTED_PASSKEY)
   }
 
-  private fault(outbox: Outbox, transaction: number, text: Uint8Array, counter: number): number {
+  private writeError(outbox: Outbox, transaction: number, text: Uint8Array, counter: number): number {
     this.counts[counter]!++
     this.counts[ERRORS]!++
     const o = outbox.count * outbox.strideWords
@@ -430,24 +454,24 @@ export class Packets {
   }
 
   /**
-   * The outcome of a parked request is known: its answer into the outbox's next slot. Returns its bytes; 0:
-   * silence. The slot is free then, except where the swarm could not be read: it comes once more through
-   * `pending.again`.
+   * Completes a pending request whose outcome has arrived. Writes its response to the outbox's next slot and
+   * returns the length, or 0 for no response. Frees the slot, unless the swarm could not be read; it is then
+   * queued in `pending.again` for a retry.
    */
   release(slot: number, outcome: number, outbox: Outbox): number {
     const { pending, counts } = this
     const transaction = pending.transactions[slot]!
     let length = 0
-    if (this.nowMs - pending.arrivedMs[slot]! > this.parkForMs) counts[LATE]!++
+    if (this.nowMs - pending.arrivedMs[slot]! > this.parkForMs) counts[COMMIT_TIMEOUTS]!++
     else if (outcome === APPLIED) {
-      length = this.answer(slot, transaction, outbox)
+      length = this.respondAfterCommit(slot, transaction, outbox)
       if (length === 0) {
         counts[BUSY_SWARMS]!++
         pending.again[pending.againCount++] = slot
         return 0
       }
       counts[COMMITTED]!++
-    } else if (outcome === REFUSED) length = this.fault(outbox, transaction, TRY_AGAIN, REFUSALS)
+    } else if (outcome === REFUSED) length = this.writeError(outbox, transaction, TRY_AGAIN, REFUSALS)
     else counts[UNKNOWNS]!++
     if (length > 0) outbox.replyTo(pending.endpoints, slot * pending.endpointWords, length)
     pending.free(slot)
@@ -455,15 +479,15 @@ export class Packets {
   }
 
   /**
-   * Built now, from the table with the change in it; the record still lies in the ring. 0: the writer is in
-   * the way.
+   * Builds the response from the table after the change was applied. The record is still in the ring. Returns
+   * 0 if the swarm was being written.
    */
-  private answer(slot: number, transaction: number, outbox: Outbox): number {
+  private respondAfterCommit(slot: number, transaction: number, outbox: Outbox): number {
     const { pending } = this
     const o = outbox.count * outbox.strideWords
     const at = this.ring.at(slot)
     if (this.announcer.denied(this.ring.words, at))
-      return this.fault(outbox, transaction, NOT_ALLOWED, DENIALS)
+      return this.writeError(outbox, transaction, NOT_ALLOWED, DENIALS)
     this.ahead.take(slot)
     const found = this.announcer.answer(
       this.ring.words,
@@ -474,10 +498,10 @@ export class Packets {
       o * 2 + 10,
     )
     if (!found) return 0
-    if (this.ticketMode !== TICKETS_OFF) {
+    if (this.currentPasskeyMode !== PASSKEYS_OFF) {
       const why = this.gate.afterwards(this.ring.words, at, this.announcer.known)
-      if (why !== ADMITTED) return this.turnAway(outbox, transaction, why)
+      if (why !== ADMITTED) return this.writeAuthError(outbox, transaction, why)
     }
-    return this.head(outbox, o, transaction)
+    return this.writeAnnounceHeader(outbox, o, transaction)
   }
 }

@@ -1,4 +1,5 @@
-// Parked requests against a plain map: outcomes in any order, sequence numbers that wrap, slots used again.
+// Tests pending requests against a map, with outcomes in any order, wrapping sequence numbers and slot reuse.
+// Also tests the queue of requests that wait for a leader.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,19 +10,19 @@ import { Waiting } from './waiting.ts'
 
 const inbox = new Inbox(4, 1)
 
-test('every parked request is found by its number until its outcome, and never again', () => {
+test('finds each pending request by sequence number until its outcome and never afterwards', () => {
   const steps = fc.array(fc.tuple(fc.boolean(), fc.nat(7)), { maxLength: 200 })
   fc.assert(
     fc.property(steps, fc.constantFrom(0, -3, 2 ** 31 - 5), (list, first) => {
       const pending = new Pending(8, first | 0)
       const model = new Map<number, number>()
       let next = first | 0
-      for (const [park, pick] of list) {
-        if (park && !pending.full) {
+      for (const [add, pick] of list) {
+        if (add && !pending.full) {
           pending.park(next, inbox, 0, 0, next ^ 0x55, 1, 1, 0)
           model.set(next, next ^ 0x55)
           next = (next + 1) | 0
-        } else if (!park && model.size > 0) {
+        } else if (!add && model.size > 0) {
           const sequence = [...model.keys()][pick % model.size]!
           const slot = pending.slot(sequence)
           assert.equal(pending.transactions[slot], model.get(sequence))
@@ -38,7 +39,7 @@ test('every parked request is found by its number until its outcome, and never a
   )
 })
 
-test('requests that wait keep their order and their bytes; only so many do', () => {
+test('the waiting queue is bounded and preserves order and content', () => {
   const box = new Inbox(6, 2)
   const waiting = new Waiting(6, 3)
   const put = (n: number) => {

@@ -1,40 +1,41 @@
-// Announces whose change is on its way through the log. A change's sequence number in the ring is its place
-// here, so a parked request costs no search; its record stays in the ring slot until the outcome came.
-// Refuses: to time anything out by itself: a slot is held until its outcome, only the answer may come too
-// late. Looking for the same request twice: clients repeat after 15 seconds, later than any change waits, and
-// applying a change twice equals applying it once.
+// UDP announces that wait for their change to be committed. A change's sequence number in the ring is also
+// its slot here, so no search is needed, and its record stays in the ring until the outcome arrives. Slots
+// never time out; only the response is dropped if it is too late. Retransmissions are not deduplicated,
+// because clients retry after 15 seconds, which is longer than any wait, and changes are idempotent.
 
 import { ENDPOINT_WORDS, type Inbox, saveEndpoint } from './slots.ts'
 
 export class Pending {
   declare readonly endpoints: Int32Array
-  /** Words of an endpoint: with a way, where sockets have them. */
+  /** Words per saved endpoint, including the proxy route if the sockets have one. */
   declare readonly endpointWords: number
   declare readonly transactions: Int32Array
-  /** Peers wanted. */
+  /** Number of peers requested. */
   declare readonly wants: Int16Array
-  /** Families of peers in the answer: 1 IPv4, 2 IPv6. */
+  /** Address families of the peers to return: 1 for IPv4, 2 for IPv6. */
   declare readonly families: Uint8Array
-  /** Which of the worker's sockets it came by. */
+  /** Index of the worker's socket that received the request. */
   declare readonly sockets: Uint8Array
   declare readonly arrivedMs: Float64Array
-  declare private readonly held: Uint8Array
+  declare private readonly occupied: Uint8Array
   declare private readonly mask: number
   /**
-   * One less than the ring has slots: the next request is written into the ring before anyone knows what it
-   * asks.
+   * Capacity, which is one less than the ring's. The next request is written into the ring before it is known
+   * to be a change.
    */
   declare readonly most: number
-  /** Slots whose change is applied while their swarm could not be read: looked at again in the next turn. */
+  /**
+   * Slots whose change was applied but whose swarm could not be read. They are retried in the next iteration.
+   */
   declare readonly again: Int32Array
   againCount = 0
-  /** The oldest sequence number without an outcome, and the next to be given. */
+  /** `oldest` is the oldest sequence number without an outcome, and `next` is the next one to assign. */
   declare private oldest: number
   declare private next: number
 
   /**
-   * `slots`: of the change ring, a power of two; `first`: its next sequence number; `wayWords`: what sockets
-   * know of a datagram beyond its endpoint.
+   * `slots` is the size of the change ring, a power of two. `first` is the ring's next sequence number.
+   * `wayWords` is the size of the proxy route that is saved with each endpoint (slots.ts).
    */
   constructor(slots: number, first: number, wayWords = 0) {
     this.endpointWords = ENDPOINT_WORDS + wayWords
@@ -44,7 +45,7 @@ export class Pending {
     this.families = new Uint8Array(slots)
     this.sockets = new Uint8Array(slots)
     this.arrivedMs = new Float64Array(slots)
-    this.held = new Uint8Array(slots)
+    this.occupied = new Uint8Array(slots)
     this.again = new Int32Array(slots)
     this.mask = slots - 1
     this.most = slots - 1
@@ -52,7 +53,7 @@ export class Pending {
     this.next = first
   }
 
-  /** Slots that cannot be used: from the oldest unresolved change on. */
+  /** Number of occupied slots, counted from the oldest unresolved change. */
   get count(): number {
     return (this.next - this.oldest) | 0
   }
@@ -61,7 +62,7 @@ export class Pending {
     return ((this.next - this.oldest) | 0) >= this.most
   }
 
-  /** Parks datagram i under `sequence`, the next one of the ring. */
+  /** Stores datagram `i` under `sequence`, which must be the ring's next sequence number. */
   park(
     sequence: number,
     inbox: Inbox,
@@ -79,20 +80,20 @@ export class Pending {
     this.families[slot] = families
     this.sockets[slot] = socket
     this.arrivedMs[slot] = nowMs
-    this.held[slot] = 1
+    this.occupied[slot] = 1
     this.next = (sequence + 1) | 0
   }
 
-  /** The slot of `sequence` if it still waits, else -1 (an outcome told twice, or never asked for). */
+  /** Returns the slot of `sequence` if it is still pending, and -1 for a duplicate or unknown outcome. */
   slot(sequence: number): number {
     const slot = sequence & this.mask
-    return (sequence - this.oldest) >>> 0 < this.count && this.held[slot] === 1 ? slot : -1
+    return (sequence - this.oldest) >>> 0 < this.count && this.occupied[slot] === 1 ? slot : -1
   }
 
-  /** The outcome of a slot came: it is free once all older ones are. */
+  /** Marks a slot as resolved. It can be reused once all older slots are resolved too. */
   free(slot: number): void {
-    this.held[slot] = 0
-    while (this.oldest !== this.next && this.held[this.oldest & this.mask] === 0)
+    this.occupied[slot] = 0
+    while (this.oldest !== this.next && this.occupied[this.oldest & this.mask] === 0)
       this.oldest = (this.oldest + 1) | 0
   }
 }

@@ -1,5 +1,5 @@
-// A UDP worker's turn behind the port for proxies: a socket in memory, a clock that is told, and a replica
-// that commits when it is told to. Refuses: to judge; the tests do.
+// Test fixture: a UDP worker loop behind the proxy port, with an in-memory socket, a manual clock and a
+// replica that commits on demand.
 
 import {
   isMapped,
@@ -16,19 +16,22 @@ import { producerBuffers } from '../threads/producer.ts'
 import { hash20 } from './client.case.ts'
 import { UDP_COUNTERS, type UdpCounter } from './counters.ts'
 import { packetBench } from './fuzz.ts'
-import { Gather } from './gather.ts'
+import { WakeupCoalescer } from './gather.ts'
 import { LocalPeers } from './local-peers.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { ProxiedPort } from './proxied.ts'
-import { ADDRESS_WORDS, AF_INET, Inbox, Outbox, WAY_WORDS } from './slots.ts'
+import { ADDRESS_WORDS, AF_INET, Inbox, Outbox, ROUTE_WORDS } from './slots.ts'
 import type { UdpSocket } from './socket.ts'
-import { Turn } from './turn.ts'
+import { WorkerLoop } from './turn.ts'
 
 const BATCH = 16
 export const GROUP = '239.192.69.69'
 export type Sent = { readonly to: string; readonly bytes: Uint8Array }
 
-/** An IPv4 socket: datagrams with where they come from, and answers with where they go. */
+/**
+ * Creates an in-memory IPv4 socket. `arriving` holds incoming datagrams with their sources, and `sent` the
+ * responses with their destinations.
+ */
 function socketInMemory() {
   const arriving: { from: number[]; port: number; bytes: Uint8Array }[] = []
   const sent: Sent[] = []
@@ -71,7 +74,7 @@ export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
   const producer = producerBuffers(256, 256)
   replica.serve(producer)
   const { control } = replica
-  const bench = packetBench(replica.buffers, { producer, wayWords: WAY_WORDS })
+  const bench = packetBench(replica.buffers, { producer, wayWords: ROUTE_WORDS })
   const { packets, pending, ring, touches, counts } = bench
   const { socket, arriving, sent } = socketInMemory()
   const clock = [10_000]
@@ -80,18 +83,18 @@ export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
   const port = new ProxiedPort({ socket, place, counts, answerBytes: 1200, now: () => clock[0]! })
   const outcomes = new OutcomeRing(producer.outcomes)
   const parts = { sockets: [port.direct, port.group], packets, pending, ring, touches, outcomes, control }
-  const more = { counts, gather: new Gather(0), parkForMs: 3500, waitingMost: BATCH, now }
+  const more = { counts, gather: new WakeupCoalescer(0), parkForMs: 3500, waitingMost: BATCH, now }
   const localPeers = new LocalPeers(replica.store)
-  const turn = new Turn({ ...parts, ...more, localPeers })
+  const turn = new WorkerLoop({ ...parts, ...more, localPeers })
   const from = [127, 0, 0, 1]
-  /** What a turn answers to these, from a proxy at 127.0.0.1:9. */
+  /** Delivers datagrams from a proxy at 127.0.0.1:9, runs one iteration and returns the responses. */
   const ask = (...datagrams: Uint8Array[]): Sent[] => {
     for (const bytes of datagrams) arriving.push({ from, port: 9, bytes })
     turn.warm()
     turn.run()
     return sent.splice(0)
   }
-  /** The change is applied, and its answer leaves. */
+  /** Applies the pending changes and returns their responses. */
   const commit = (): Sent[] => {
     replica.step()
     turn.run()
@@ -139,23 +142,23 @@ export const scrape = (connectionId: bigint, transactionId: number): Uint8Array 
 
 export const bare = (sent: readonly Sent[]): string[] =>
   sent.map(({ bytes }) => {
-    const answer = decodeAnswer(bytes, 4)
-    return answer.kind === 'refused' ? 'nonsense' : `${answer.kind} ${answer.transactionId}`
+    const response = decodeAnswer(bytes, 4)
+    return response.kind === 'refused' ? 'nonsense' : `${response.kind} ${response.transactionId}`
   })
-/** Answers behind an SPP header: for whom, and what. */
+/** Describes responses that have an SPP header: client, destination and response type. */
 export const headed = (sent: readonly Sent[]): string[] =>
   sent.map(({ bytes }) => {
     const header = new ProxyHeader()
     if (header.read(bytes, 0, bytes.length) !== SPP_BYTES || header.kind !== SPP) return 'bare'
     const at = (o: number): string =>
       isMapped(header.addresses, o) ? [...header.addresses.subarray(o + 12, o + 16)].join('.') : 'v6'
-    const [answer] = bare([{ to: '', bytes: bytes.subarray(SPP_BYTES) }])
-    return `${at(0)}:${header.clientPort} by ${at(16)}:${header.destinationPort}: ${answer}`
+    const [response] = bare([{ to: '', bytes: bytes.subarray(SPP_BYTES) }])
+    return `${at(0)}:${header.clientPort} by ${at(16)}:${header.destinationPort}: ${response}`
   })
 export const idOf = ([sent]: readonly Sent[]): bigint => {
   const { bytes } = sent!
-  const answer = decodeAnswer(bytes[0] === 0x56 ? bytes.subarray(SPP_BYTES) : bytes, 4)
-  return answer.kind === 'connect' ? answer.connectionId : -1n
+  const response = decodeAnswer(bytes[0] === 0x56 ? bytes.subarray(SPP_BYTES) : bytes, 4)
+  return response.kind === 'connect' ? response.connectionId : -1n
 }
 export const group = (request: Uint8Array, arrivedMs: number): Uint8Array =>
   v2(request, { to: GROUP, arrivedMs })

@@ -1,4 +1,4 @@
-// The port for proxies over real sockets of either kind: mmsg.test.ts and dgram.test.ts run it.
+// Shared tests of the proxy port over real sockets. mmsg.test.ts and dgram.test.ts run them.
 
 import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
@@ -20,7 +20,7 @@ import { createEventFd, startUdpWorkers, UdpOpenError } from './start.ts'
 
 const CLIENTS = ['5.6.7.8', '2a01::7'] as const
 
-async function world(useDgram: boolean, place: { host: string; port: number; optional: boolean }) {
+async function setUp(useDgram: boolean, listener: { host: string; port: number; optional: boolean }) {
   const replica = new LocalReplica(16 << 20)
   const producers = [
     producerBuffers(64, 64, await createEventFd(useDgram)),
@@ -29,7 +29,7 @@ async function world(useDgram: boolean, place: { host: string; port: number; opt
   for (const producer of producers) replica.serve(producer)
   replica.start()
   const shared = { buffers: replica.buffers, control: replica.controlBuffer, producers, useDgram }
-  const proxied = { ...place, trusted: [] }
+  const proxied = { ...listener, trusted: [] }
   const workers = await startUdpWorkers({ hosts: ['127.0.0.1'], port: 0, proxied, ...shared }).catch(
     async (error: unknown) => {
       await replica.end()
@@ -43,12 +43,15 @@ async function world(useDgram: boolean, place: { host: string; port: number; opt
   return { replica, workers, end }
 }
 
-/** A proxy in front of `host`'s port. */
+/** Creates a test proxy in front of the given port. */
 async function proxy(host: string, port: number) {
   const socket = createSocket(host === '::1' ? 'udp6' : 'udp4')
   socket.bind(0, host)
   await once(socket, 'listening')
-  /** Asks for a client with a header of either kind; what comes back has one exactly if SPP was asked. */
+  /**
+   * Forwards a client's request with an SPP or PROXY v2 header. The response has an SPP header only if the
+   * request had one.
+   */
   const ask = async (client: string, withSpp: boolean, request: Uint8Array): Promise<Answer> => {
     const out = new Uint8Array(1600)
     const [from, to] = [mappedAddress(client)!, mappedAddress('198.51.100.1')!]
@@ -64,9 +67,9 @@ async function proxy(host: string, port: number) {
       assert.deepEqual([header.clientPort, header.destinationPort], [7000, 6969])
       assert.deepEqual(header.addresses, Uint8Array.from([...from, ...to]))
     }
-    const answer = decodeAnswer(bytes.subarray(withSpp ? SPP_BYTES : 0), client.includes(':') ? 6 : 4)
-    assert.ok(answer.kind !== 'refused')
-    return answer
+    const response = decodeAnswer(bytes.subarray(withSpp ? SPP_BYTES : 0), client.includes(':') ? 6 : 4)
+    assert.ok(response.kind !== 'refused')
+    return response
   }
   const announce = async (client: string, withSpp: boolean, n: number): Promise<Answer> => {
     const connected = await ask(client, withSpp, encodeRequest({ kind: 'connect', transactionId: n }))
@@ -84,11 +87,11 @@ async function proxy(host: string, port: number) {
   return { ask, announce, close: () => socket.close() }
 }
 
-/** Registers the cases. */
+/** Registers the tests. */
 export function proxiedCases(name: string, useDgram: boolean): void {
   for (const host of ['127.0.0.1', '::1'])
-    test(`${name}: clients behind a proxy at ${host} are peers with their own addresses, by either header`, async () => {
-      const w = await world(useDgram, { host, port: 0, optional: false })
+    test(`${name}: stores clients behind a proxy at ${host} with their own addresses, for both header formats`, async () => {
+      const w = await setUp(useDgram, { host, port: 0, optional: false })
       const p = await proxy(host, w.workers.ports.proxiedUdp)
       for (const [i, client] of CLIENTS.entries())
         for (const withSpp of [false, true]) {
@@ -98,7 +101,7 @@ export function proxiedCases(name: string, useDgram: boolean): void {
           assert.deepEqual(second.kind === 'announce' && second.peers.map((peer) => peer.port), [1001 + i])
           assert.equal(second.kind === 'announce' && second.peers[0]!.address, client)
         }
-      // The longest scrape that there is, behind the longest header.
+      // The largest possible scrape must still fit after the header.
       const connected = await p.ask('5.6.7.8', true, encodeRequest({ kind: 'connect', transactionId: 1 }))
       assert.ok(connected.kind === 'connect')
       const infoHashes = Array.from({ length: 74 }, (_, i) => hash20(i + 1))
@@ -112,16 +115,16 @@ export function proxiedCases(name: string, useDgram: boolean): void {
       await w.end()
     })
 
-  test(`${name}: a port for proxies that is taken is said by name, or done without where nobody asked for it`, async () => {
-    const place = { host: '127.0.0.1', port: 0, optional: false }
-    const w = await world(useDgram, place)
+  test(`${name}: a proxy port in use is an error that names it, or is skipped if optional`, async () => {
+    const listener = { host: '127.0.0.1', port: 0, optional: false }
+    const w = await setUp(useDgram, listener)
     const port = w.workers.ports.proxiedUdp
-    await assert.rejects(world(useDgram, { ...place, port }), (error) => {
+    await assert.rejects(setUp(useDgram, { ...listener, port }), (error) => {
       assert.ok(error instanceof UdpOpenError)
       assert.match(error.message, new RegExp(`${port}.*--proxied-udp-port`))
       return true
     })
-    const without = await world(useDgram, { ...place, port, optional: true })
+    const without = await setUp(useDgram, { ...listener, port, optional: true })
     assert.equal(without.workers.ports.proxiedUdp, 0)
     await without.end()
     await w.end()

@@ -1,5 +1,5 @@
-// The port for proxies over a socket in memory and a clock that is told: who is taken for the client, what an
-// answer carries, and that a datagram to a group is answered by the leader alone, at most once.
+// Tests the proxy port with an in-memory socket and a manual clock: which address counts as the client, which
+// header a response has, and that only the leader responds to multicast requests, at most once.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -20,7 +20,7 @@ import {
   worker,
 } from './proxied-world.case.ts'
 
-test('a client behind a proxy is a peer with its own address, and is told of others as if it had come itself', () => {
+test('treats a client behind a proxy like a direct client with its own address', () => {
   const w = worker()
   const first = w.ask(v2(connect(1)))
   assert.deepEqual([bare(first), first[0]!.to], [['connect 1'], '127.0.0.1:9'])
@@ -29,11 +29,11 @@ test('a client behind a proxy is a peer with its own address, and is told of oth
   assert.deepEqual([bare(joined), joined[0]!.to], [['announce 2'], '127.0.0.1:9'])
   const id6 = idOf(w.ask(v2(connect(3), { client: '5.6.7.8' })))
   w.ask(v2(join(id6, 4), { client: '5.6.7.8' }))
-  const answer = decodeAnswer(w.commit()[0]!.bytes, 4)
-  assert.deepEqual(answer.kind === 'announce' && answer.peers, [{ address: '5.6.7.7', port: 1002 }])
+  const response = decodeAnswer(w.commit()[0]!.bytes, 4)
+  assert.deepEqual(response.kind === 'announce' && response.peers, [{ address: '5.6.7.7', port: 1002 }])
 })
 
-test("a connection ID is its client's, not its proxy's", () => {
+test("binds a connection ID to the client's address, not the proxy's", () => {
   const w = worker()
   const id = idOf(w.ask(v2(connect(1))))
   assert.deepEqual(bare(w.ask(v2(scrape(id, 2)))), ['scrape 2'])
@@ -41,27 +41,27 @@ test("a connection ID is its client's, not its proxy's", () => {
   assert.equal(w.count('badConnectionId'), 1)
 })
 
-test('an answer to SPP has an SPP header for the same client, at once and after a change was stored', () => {
+test('adds an SPP header to immediate and deferred responses to SPP requests', () => {
   const w = worker()
   const first = w.ask(spp(connect(1), { client: '2001:db8::7', to: '2001:db8::1' }))
   assert.deepEqual(headed(first), ['v6:7000 by v6:5556: connect 1'])
   const id = idOf(w.ask(spp(connect(2))))
   w.ask(spp(join(id, 3)))
   assert.deepEqual(headed(w.commit()), ['5.6.7.7:7000 by 198.51.100.1:5556: announce 3'])
-  // And so has one to PROXY v2 that says when the datagram arrived.
+  // So does the response to a PROXY v2 request with an arrival time.
   assert.deepEqual(headed(w.ask(v2(scrape(id, 4), { arrivedMs: 9999 }))), [
     '5.6.7.7:7000 by 198.51.100.1:5556: scrape 4',
   ])
 })
 
-test('a proxy that speaks for itself (LOCAL) is answered as itself', () => {
+test('treats a LOCAL request as coming from the proxy itself', () => {
   const w = worker()
   const id = idOf(w.ask(local(connect(1))))
   assert.deepEqual(bare(w.ask(local(scrape(id, 2)))), ['scrape 2'])
   assert.deepEqual(bare(w.ask(v2(scrape(id, 3), { client: '127.0.0.1' }))), ['scrape 3'])
 })
 
-test('who is no trusted proxy is not answered, nor what has no header', () => {
+test('drops datagrams from untrusted senders and datagrams without a header', () => {
   const w = worker()
   assert.deepEqual(w.ask(connect(1), new Uint8Array(0), spp(connect(1)).subarray(0, 37)), [])
   assert.equal(w.count('proxiedMalformed'), 3)
@@ -75,7 +75,7 @@ test('who is no trusted proxy is not answered, nor what has no header', () => {
   assert.deepEqual(bare(open.ask()), ['connect 2'])
 })
 
-test('a datagram to the group is answered by the leader, and by no other replica', () => {
+test('only the leader responds to a multicast request', () => {
   const w = worker()
   const id = idOf(w.ask(group(connect(1), 9999)))
   assert.deepEqual(headed(w.ask(group(scrape(id, 2), 9999))), [`5.6.7.7:7000 by ${GROUP}:5556: scrape 2`])
@@ -85,13 +85,13 @@ test('a datagram to the group is answered by the leader, and by no other replica
   assert.deepEqual(bare(w.ask(v2(scrape(id, 5)))), ['scrape 5'], 'what was sent to this replica is answered')
 })
 
-test('a datagram to the group that does not say when it arrived is not answered', () => {
+test('drops a multicast request without an arrival time', () => {
   const w = worker()
   assert.deepEqual(w.ask(v2(connect(1), { to: GROUP }), spp(connect(2), { to: 'ff15::efc0:4545' })), [])
   assert.equal(w.count('proxiedMalformed'), 2)
 })
 
-test('what arrived before it led is not answered: a former leader may have, however late that one gets to it', () => {
+test('drops multicast requests that arrived before this replica became leader', () => {
   const w = worker()
   w.control.setReign(9000, Number.POSITIVE_INFINITY)
   assert.deepEqual(headed(w.ask(group(connect(1), 8999.9), group(connect(2), 9000))), [
@@ -100,7 +100,7 @@ test('what arrived before it led is not answered: a former leader may have, howe
   assert.equal(w.count('groupBefore'), 1)
 })
 
-test('while nobody leads, requests to the group wait, connects too, and the next leader answers what it may', () => {
+test('without a leader, queues multicast requests including connects, and serves those that arrived within the next term', () => {
   const w = worker()
   w.control.setState(WAITING)
   w.control.setReign(Number.POSITIVE_INFINITY, 0)
@@ -112,7 +112,7 @@ test('while nobody leads, requests to the group wait, connects too, and the next
   assert.deepEqual([w.count('groupBefore'), w.count('waited')], [1, 2])
 })
 
-test('while nobody leads, requests to the group wait, and are dropped once another member does', () => {
+test('without a leader, queues multicast requests and drops them once another member leads', () => {
   const w = worker()
   w.control.setLeaseUntil(0)
   w.control.setReign(Number.POSITIVE_INFINITY, 0)
@@ -122,7 +122,7 @@ test('while nobody leads, requests to the group wait, and are dropped once anoth
   assert.deepEqual([w.count('groupElsewhere'), w.count('waitingNow')], [2, 0])
 })
 
-test('what lay in a buffer for longer than requests wait is not answered any more', () => {
+test('drops multicast requests that are older than the maximum wait', () => {
   const w = worker()
   assert.deepEqual(w.ask(group(connect(1), 10_000 - 3501)), [])
   assert.equal(w.count('waitingLate'), 1)
@@ -133,7 +133,7 @@ test('what lay in a buffer for longer than requests wait is not answered any mor
   assert.deepEqual([w.count('waitingLate'), w.count('waitingNow')], [2, 0])
 })
 
-test('a lead that ends between decision and sending takes the answer with it', () => {
+test('drops a response if leadership ends before it is sent', () => {
   const w = worker()
   const id = idOf(w.ask(group(connect(1), 9999)))
   w.control.setReign(9000, 10_001)
@@ -142,7 +142,7 @@ test('a lead that ends between decision and sending takes the answer with it', (
   assert.equal(w.count('leaseLost'), 1)
 })
 
-test('an announce to the group whose change is stored after the lead has gone is not answered, in no later reign', () => {
+test('drops the response to a multicast announce that commits after leadership ended, even in a later term', () => {
   const w = worker()
   const id = idOf(w.ask(group(connect(1), 9999)))
   w.control.setReign(9000, Number.POSITIVE_INFINITY)
@@ -156,13 +156,13 @@ test('an announce to the group whose change is stored after the lead has gone is
   w.control.setReign(10_400, Number.POSITIVE_INFINITY)
   assert.deepEqual(w.commit(), [])
   assert.equal(w.count('leaseLost'), 2)
-  // The slots are free, and the next one is answered.
+  // The slots were freed, and the next announce gets a response.
   w.ask(group(join(id, 4), 10_450))
   assert.deepEqual(headed(w.commit()), [`5.6.7.7:7000 by ${GROUP}:5556: announce 4`])
   assert.equal(w.replica.changes, 3)
 })
 
-test('an address without a peer behind it is refused through a proxy as well', () => {
+test('rejects a bogon client address behind a proxy', () => {
   const w = worker()
   const id = idOf(w.ask(v2(connect(1), { client: '127.0.0.1' })))
   const [sent] = w.ask(v2(join(id, 2), { client: '0.0.0.0' }))

@@ -1,58 +1,61 @@
-// The port for proxies: what a load balancer or the multicast sidecar brings counts as if its client had
-// sent it itself, and the answer goes back the same way. To the worker's turn it is two sockets: one of
-// requests to this replica, one of those to a group, which only a leader may answer. Refuses: to believe a
-// header from an address that is not trusted; a datagram to a group that does not say when it arrived, since
-// nobody could tell whether another member has answered it.
+// The UDP port for proxies. A datagram that a load balancer or the multicast sidecar forwards is treated as
+// if its client had sent it directly, and the response returns through the same proxy. The worker loop sees
+// two virtual sockets: one for requests to this replica, and one for multicast requests, which only the
+// leader may serve. Drops datagrams from untrusted addresses. Also drops multicast requests without an
+// arrival time, because another member may already have responded to them.
 //
-// A way (slots.ts), words: 0-11 the proxy's endpoint   12-15 the address that the client asked   16 its port,
-// and whether answers have a header (SPP)   18-19 when the datagram arrived
+// The route saved with each datagram (`ways` in slots.ts), in words:
+//   0-11   the proxy's endpoint
+//   12-15  the address that the client sent to
+//   16     that port, and a flag for responding with an SPP header
+//   18-19  arrival time (float64)
 
 import { LOCAL, ProxyHeader, SPP, writeSpp } from '@skep/wire/proxy-header.ts'
 import { type Counts, PROXIED, PROXIED_MALFORMED, PROXIED_UNTRUSTED } from './counters.ts'
 import { type Networks, proxiesAt } from './networks.ts'
-import type { ProxiedPlace } from './open.ts'
+import type { ProxiedListener } from './open.ts'
 import {
   ADDRESS_WORDS,
   AF_INET6,
   Inbox,
   Outbox,
   RECEIVE_BYTES,
+  ROUTE_ARRIVED,
+  ROUTE_WORDS,
   saveEndpoint,
-  WAY_ARRIVED,
-  WAY_WORDS,
 } from './slots.ts'
 import type { UdpSocket } from './socket.ts'
 
-const WAY_ASKED = 12
-const WAY_PORT = 16
-const HEADED = 0x10000
-/** Words 2 of an IPv4-mapped address. */
+const ROUTE_DESTINATION = 12
+const ROUTE_PORT = 16
+const WITH_SPP_HEADER = 0x10000
+/** Word 2 of an IPv4-mapped IPv6 address. */
 const MAPPED = -65536
 
 export type ProxiedParts = {
-  /** As `openProxied` opens it. */
+  /** The real socket, as `openProxied` opens it. */
   readonly socket: UdpSocket
-  readonly place: ProxiedPlace
+  readonly place: ProxiedListener
   readonly counts: Counts
-  /** Largest answer, bytes, without a header. */
+  /** Maximum response size in bytes, excluding the header. */
   readonly answerBytes: number
-  /** Milliseconds of the monotonic clock. */
+  /** Returns monotonic time in milliseconds. */
   readonly now: () => number
 }
 
-/** One of the two sockets. Family 6: IPv4 clients are mapped ones. */
-class Side implements UdpSocket {
+/** One of the two virtual sockets. It is always IPv6, with IPv4 clients as mapped addresses. */
+class VirtualSocket implements UdpSocket {
   readonly family = 6
   readonly port: number
   readonly receiveBufferBytes: number
   readonly toGroup: boolean
   readonly inbox: Inbox
   readonly outbox: Outbox
-  /** The outbox's addresses and ways as bytes. */
+  /** Byte views of the outbox's addresses and routes. */
   readonly to: Uint8Array
   readonly ways: Uint8Array
   sendErrors = 0
-  /** In the inbox, not yet received. */
+  /** Number of datagrams in the inbox that `receive` has not returned yet. */
   count = 0
   private readonly owner: ProxiedPort
 
@@ -62,8 +65,8 @@ class Side implements UdpSocket {
     this.port = socket.port
     this.receiveBufferBytes = socket.receiveBufferBytes
     const { slots } = socket.inbox
-    this.inbox = new Inbox(6, slots, undefined, { wayWords: WAY_WORDS })
-    this.outbox = new Outbox(6, slots, answerBytes, undefined, WAY_WORDS)
+    this.inbox = new Inbox(6, slots, undefined, { wayWords: ROUTE_WORDS })
+    this.outbox = new Outbox(6, slots, answerBytes, undefined, ROUTE_WORDS)
     const { to, ways } = this.outbox
     this.to = new Uint8Array(to.buffer, to.byteOffset, to.byteLength)
     this.ways = new Uint8Array(ways.buffer, ways.byteOffset, ways.byteLength)
@@ -91,10 +94,13 @@ class Side implements UdpSocket {
 
 export class ProxiedPort {
   readonly socket: UdpSocket
-  /** Asks the kernel, for both: it comes first in a turn. */
+  /**
+   * The virtual socket for direct requests. Receiving on it reads the real socket for both, so it must be
+   * polled first.
+   */
   readonly direct: UdpSocket
   readonly group: UdpSocket
-  private readonly sides: readonly [Side, Side]
+  private readonly sides: readonly [VirtualSocket, VirtualSocket]
   private readonly parts: ProxiedParts
   private readonly proxies: Networks
   private readonly header = new ProxyHeader()
@@ -103,14 +109,17 @@ export class ProxiedPort {
     this.parts = parts
     this.proxies = proxiesAt(parts.place.host, parts.place.trusted)
     this.socket = parts.socket
-    this.sides = [new Side(this, parts, false), new Side(this, parts, true)]
+    this.sides = [new VirtualSocket(this, parts, false), new VirtualSocket(this, parts, true)]
     this.direct = this.sides[0]
     this.group = this.sides[1]
   }
 
-  /** What the kernel has, sorted into both inboxes; what lay there was received. */
+  /**
+   * Reads from the real socket and sorts the datagrams into both inboxes, whose previous content must have
+   * been consumed.
+   */
   receive(): void {
-    // Nobody has looked at those yet: there is room for them only.
+    // The multicast inbox still has unprocessed datagrams, so there may be no space for more.
     if (this.sides[1].count > 0) return
     const n = this.socket.receive()
     if (n === 0) return
@@ -147,7 +156,7 @@ export class ProxiedPort {
     const t = j * ADDRESS_WORDS
     const local = header.kind === LOCAL
     const { words, clientPort, destinationPort } = header
-    // A family and a port in network order, as the kernel has them.
+    // Store the family and the network-order port as in a sockaddr.
     to.from[t] = local
       ? (inbox.from[f]! & 0xffff0000) | AF_INET6
       : AF_INET6 | ((clientPort >>> 8) << 16) | ((clientPort & 0xff) << 24)
@@ -155,19 +164,22 @@ export class ProxiedPort {
     to.from[t + 3] = local ? p1 : words[1]!
     to.from[t + 4] = local ? p2 : words[2]!
     to.from[t + 5] = local ? p3 : words[3]!
-    const way = j * WAY_WORDS
-    saveEndpoint(inbox, i, to.ways, way)
-    for (let w = 0; w < 4; w++) to.ways[way + WAY_ASKED + w] = words[4 + w]!
-    const headed = !local && (header.kind === SPP || header.arrivedMs >= 0)
-    to.ways[way + WAY_PORT] = destinationPort | (headed ? HEADED : 0)
+    const route = j * ROUTE_WORDS
+    saveEndpoint(inbox, i, to.ways, route)
+    for (let w = 0; w < 4; w++) to.ways[route + ROUTE_DESTINATION + w] = words[4 + w]!
+    const withHeader = !local && (header.kind === SPP || header.arrivedMs >= 0)
+    to.ways[route + ROUTE_PORT] = destinationPort | (withHeader ? WITH_SPP_HEADER : 0)
     const known = header.arrivedMs >= 0 && header.arrivedMs < now
-    to.wayTimes[(way + WAY_ARRIVED) >> 1] = known ? header.arrivedMs : now
+    to.wayTimes[(route + ROUTE_ARRIVED) >> 1] = known ? header.arrivedMs : now
     copy(inbox.bytes, from + head, to.bytes, j * to.strideWords * 4, Math.min(length - head, RECEIVE_BYTES))
     to.lengths[j * 16 + 14] = Math.min(length - head, RECEIVE_BYTES)
   }
 
-  /** Answers of a side, each with its header, to the proxies that brought the questions. */
-  send(side: Side): number {
+  /**
+   * Sends a virtual socket's responses, with headers where needed, to the proxies that forwarded the
+   * requests.
+   */
+  send(side: VirtualSocket): number {
     const { socket } = this
     const { outbox, to, ways } = side
     const errors = socket.sendErrors
@@ -178,11 +190,11 @@ export class ProxiedPort {
       if (socket.outbox.count === socket.outbox.slots) sent += socket.send()
       const out = socket.outbox
       const at = out.count * out.strideWords * 4
-      const way = o * WAY_WORDS
-      const asked = outbox.ways[way + WAY_PORT]!
+      const route = o * ROUTE_WORDS
+      const portWord = outbox.ways[route + ROUTE_PORT]!
       const a = o * ADDRESS_WORDS * 4
       const head =
-        (asked & HEADED) === 0
+        (portWord & WITH_SPP_HEADER) === 0
           ? 0
           : writeSpp(
               out.bytes,
@@ -191,12 +203,12 @@ export class ProxiedPort {
               a + 8,
               (to[a + 2]! << 8) | to[a + 3]!,
               ways,
-              (way + WAY_ASKED) * 4,
-              asked & 0xffff,
+              (route + ROUTE_DESTINATION) * 4,
+              portWord & 0xffff,
             )
       const length = outbox.lengths[o * 4 + 2]!
       copy(outbox.bytes, o * outbox.strideWords * 4, out.bytes, at + head, length)
-      out.replyTo(outbox.ways, way, head + length)
+      out.replyTo(outbox.ways, route, head + length)
     }
     sent += socket.send()
     side.sendErrors += socket.sendErrors - errors
@@ -204,15 +216,18 @@ export class ProxiedPort {
   }
 }
 
-/** Did the client of datagram i, which lies in an inbox with ways, ask this address (raw words) and port? */
-export function askedOf(inbox: Inbox, i: number, address: Int32Array, port: number): boolean {
-  const way = i * WAY_WORDS
-  if ((inbox.ways[way + WAY_PORT]! & 0xffff) !== port) return false
-  for (let w = 0; w < 4; w++) if (inbox.ways[way + WAY_ASKED + w] !== address[w]) return false
+/**
+ * True if the client of datagram `i` sent it to this address (four words) and port. The inbox must have
+ * routes.
+ */
+export function wasSentTo(inbox: Inbox, i: number, address: Int32Array, port: number): boolean {
+  const route = i * ROUTE_WORDS
+  if ((inbox.ways[route + ROUTE_PORT]! & 0xffff) !== port) return false
+  for (let w = 0; w < 4; w++) if (inbox.ways[route + ROUTE_DESTINATION + w] !== address[w]) return false
   return true
 }
 
-/** Byte by byte: a view of the source would be an object for each datagram. */
+/** Copies byte by byte, because a subarray would allocate an object per datagram. */
 function copy(source: Uint8Array, from: number, target: Uint8Array, to: number, length: number): void {
   for (let i = 0; i < length; i++) target[to + i] = source[from + i]!
 }

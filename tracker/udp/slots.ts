@@ -1,19 +1,21 @@
-// Where datagrams lie in memory, the same for every kind of socket: fixed slots, one Inbox of received
-// datagrams and one Outbox of answers a socket. The layouts are the kernel's (mmsg.ts points it at these very
-// buffers), so that nothing is copied between a system call and the code that decides. Refuses: to know what
-// the bytes mean; anything but little-endian machines.
+// Memory layout of datagrams for every kind of socket. Each socket has an Inbox for received datagrams and an
+// Outbox for responses, both with fixed slots. The layouts are the kernel's, and mmsg.ts passes these buffers
+// to it directly, so nothing is copied. Requires a little-endian machine.
 //
-// Address slot (8 words), a sockaddr as the kernel writes it, raw network bytes:
-//   IPv4: word 0 family (low half), port (high half)   1 address
-//   IPv6: word 0 family, port   1 flow   2-5 address   6 scope
-// Control slot (8 | 10 words), one control message with the address that was asked (ip(7) IP_PKTINFO, ipv6(7)
-// IPV6_PKTINFO), so that the answer leaves from there: words 0-3 its head, then
-//   IPv4: word 4 interface   5 our address   6 the packet's destination
-//   IPv6: words 4-7 our address   8 interface
-// A length of received datagram i is at i * 16 + 14 of `lengths`, of an answer at o * 4 + 2: inside the
-// structures that recvmmsg(2) and sendmmsg(2) take.
+// An address slot (8 words) is a sockaddr, with port and address in network order:
+//   IPv4  0 family (low half) and port (high half)   1 address
+//   IPv6  0 family and port   1 flow label   2-5 address   6 scope
+//
+// A control slot (8 or 10 words) is one control message with the local address of the request, so that the
+// response is sent from it (IP_PKTINFO in ip(7), IPV6_PKTINFO in ipv6(7)). Words 0-3 are its header, followed
+// by:
+//   IPv4  4 interface   5 local address   6 the packet's destination
+//   IPv6  4-7 local address   8 interface
+//
+// The length of received datagram i is at lengths[i * 16 + 14], and that of response o at lengths[o * 4 + 2].
+// These are fields of the structures that recvmmsg(2) and sendmmsg(2) take.
 
-/** AF_INET, AF_INET6 on Linux. */
+/** The values of AF_INET and AF_INET6 on Linux. */
 export const AF_INET = 2
 export const AF_INET6 = 10
 
@@ -21,27 +23,28 @@ export const ADDRESS_WORDS = 8
 const CONTROL4_WORDS = 8
 const CONTROL6_WORDS = 10
 
-/** Bytes of a receive slot: the largest request is a scrape of 74 info_hashes, 1,496 bytes. */
+/** Size of a receive slot in bytes. The largest request, a scrape of 74 info_hashes, has 1,496. */
 export const RECEIVE_BYTES = 1500
 
-/** Words of an endpoint as `saveEndpoint` keeps it: address slot, our address, interface. */
+/** Words of an endpoint as `saveEndpoint` stores it: remote address, local address and interface. */
 export const ENDPOINT_WORDS = 12
 
 /**
- * Words of a way: what an IPv6 box may know of each datagram beyond its endpoint, for sockets that hand on
- * what others have brought (proxied.ts). An endpoint as it is kept has it behind its own words.
+ * Words of a route (`ways`): extra data per datagram in an IPv6 inbox or outbox, for datagrams that came
+ * through a proxy (proxied.ts). A saved endpoint is followed by its route.
  */
-export const WAY_WORDS = 20
+export const ROUTE_WORDS = 20
 
 export type InboxOptions = {
-  /** Of the longest datagram; longer ones are cut. */
+  /** Maximum datagram size. Longer datagrams are truncated. */
   readonly receiveBytes?: number
-  /** 0 or WAY_WORDS. */
+  /** Words of route data per datagram: 0 or ROUTE_WORDS. */
   readonly wayWords?: number
 }
 
 /**
- * Bytes from slot to slot: an odd number of cache lines, so that slots do not fall on the same cache sets.
+ * Returns the distance between slots in bytes. It is an odd number of cache lines, so that slots map to
+ * different cache sets.
  */
 function slotStride(bytes: number): number {
   const lines = Math.ceil(bytes / 64)
@@ -49,7 +52,8 @@ function slotStride(bytes: number): number {
 }
 
 /**
- * Bytes that start on a cache line and never move (an ArrayBuffer of this size is never inside the JS heap).
+ * Allocates bytes that start on a cache line and never move. V8 keeps an ArrayBuffer of this size outside the
+ * JS heap.
  */
 function alignedBytes(bytes: number, align: (buffer: ArrayBuffer) => number = () => 0): Uint8Array {
   const buffer = new ArrayBuffer(bytes + 4096)
@@ -61,10 +65,10 @@ const words = (bytes: Uint8Array): Int32Array =>
 const halves = (bytes: Uint8Array): Uint16Array =>
   new Uint16Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >> 1)
 
-/** Where a way says when its datagram arrived: a float64. */
-export const WAY_ARRIVED = 18
+/** Word offset of the arrival time (a float64) in a route. */
+export const ROUTE_ARRIVED = 18
 
-/** Received datagrams of one socket. */
+/** The received datagrams of one socket. */
 export class Inbox {
   declare readonly family: 4 | 6
   declare readonly slots: number
@@ -72,17 +76,17 @@ export class Inbox {
   declare readonly bytes: Uint8Array
   declare readonly words: Int32Array
   declare readonly halves: Uint16Array
-  /** Address slots: who asked. */
+  /** Address slots with the sender of each datagram. */
   declare readonly from: Int32Array
-  /** Control slots: which address was asked; 0 where nothing is known. */
+  /** Control slots with the local address that each datagram was sent to, or zeros if unknown. */
   declare readonly control: Int32Array
   declare readonly controlWords: number
-  /** Length of datagram i at i * 16 + 14. */
+  /** The length of datagram i is at index i * 16 + 14. */
   declare readonly lengths: Int32Array
   declare readonly receiveBytes: number
   declare readonly wayWords: number
   declare readonly ways: Int32Array
-  /** Words of ways, two by two. */
+  /** `ways` viewed as float64 values. */
   declare readonly wayTimes: Float64Array
 
   constructor(
@@ -108,13 +112,13 @@ export class Inbox {
     this.lengths = words(alignedBytes(slots * 64, align))
   }
 
-  /** When datagram i arrived, where its way says so, milliseconds of the monotonic clock. */
+  /** Returns the arrival time from the route of datagram `i`, in monotonic milliseconds. */
   arrivedMs(i: number): number {
-    return this.wayTimes[(i * WAY_WORDS + WAY_ARRIVED) >> 1]!
+    return this.wayTimes[(i * ROUTE_WORDS + ROUTE_ARRIVED) >> 1]!
   }
 }
 
-/** Answers of one socket, waiting to be sent together. */
+/** The responses of one socket, which are sent as a batch. */
 export class Outbox {
   declare readonly family: 4 | 6
   declare readonly slots: number
@@ -122,16 +126,16 @@ export class Outbox {
   declare readonly bytes: Uint8Array
   declare readonly words: Int32Array
   declare readonly halves: Uint16Array
-  /** Address slots: whom to answer. */
+  /** Address slots with the recipient of each response. */
   declare readonly to: Int32Array
-  /** Control slots: which address to answer from. */
+  /** Control slots with the source address of each response. */
   declare readonly control: Int32Array
   declare readonly controlWords: number
-  /** Length of answer o at o * 4 + 2. */
+  /** The length of response o is at index o * 4 + 2. */
   declare readonly lengths: Int32Array
   declare readonly wayWords: number
   declare readonly ways: Int32Array
-  /** Answers in it. */
+  /** Number of queued responses. */
   count = 0
 
   constructor(
@@ -156,7 +160,7 @@ export class Outbox {
     this.lengths = words(alignedBytes(slots * 16, align))
   }
 
-  /** The answer in the next slot, `length` bytes, goes back to where datagram i came from. */
+  /** Queues the response in the next slot, of `length` bytes, to the sender of datagram `i`. */
   reply(inbox: Inbox, i: number, length: number): void {
     const o = this.count++
     const to = this.to
@@ -177,20 +181,20 @@ export class Outbox {
     to[t + 6] = from[f + 6]!
     t = o * CONTROL6_WORDS + 4
     f = i * CONTROL6_WORDS + 4
-    this.answerFrom6(t, inbox.control, f, inbox.control[f + 4]!)
+    this.setSource6(t, inbox.control, f, inbox.control[f + 4]!)
     const n = this.wayWords
     for (let j = 0; j < n; j++) this.ways[o * n + j] = inbox.ways[i * n + j]!
   }
 
   /**
-   * Our side of an IPv6 answer: the address asked; the interface only where the address means nothing
-   * without.
+   * Sets the source of an IPv6 response to the address that the request was sent to. The interface is set
+   * only for a link-local address.
    */
-  private answerFrom6(t: number, source: Int32Array, f: number, from: number): void {
+  private setSource6(t: number, source: Int32Array, f: number, from: number): void {
     const control = this.control
     const first = source[f]!
     if ((first & 0xff) === 0xff) {
-      // Asked by multicast: nobody answers from there, the kernel chooses.
+      // A multicast address cannot be a source, so let the kernel choose.
       control[t] = control[t + 1] = control[t + 2] = control[t + 3] = 0
     } else {
       control[t] = first
@@ -198,11 +202,12 @@ export class Outbox {
       control[t + 2] = source[f + 2]!
       control[t + 3] = source[f + 3]!
     }
-    // fe80::/10; naming the interface of any other would force answers out where the question came in.
+    // Only for fe80::/10. For other addresses it would force the response out through the request's
+    // interface.
     control[t + 4] = (first & 0xc0ff) === 0x80fe ? from : 0
   }
 
-  /** As `reply`, to an endpoint that `saveEndpoint` kept. */
+  /** Like `reply`, but to an endpoint that `saveEndpoint` stored. */
   replyTo(endpoints: Int32Array, at: number, length: number): void {
     const o = this.count++
     this.lengths[o * 4 + 2] = length
@@ -213,15 +218,15 @@ export class Outbox {
       this.control[o * CONTROL4_WORDS + 5] = endpoints[at + 7]!
       return
     }
-    this.answerFrom6(o * CONTROL6_WORDS + 4, endpoints, at + 7, endpoints[at + 11]!)
+    this.setSource6(o * CONTROL6_WORDS + 4, endpoints, at + 7, endpoints[at + 11]!)
     const m = this.wayWords
     for (let j = 0; j < m; j++) this.ways[o * m + j] = endpoints[at + ENDPOINT_WORDS + j]!
   }
 }
 
 /**
- * Keeps where datagram i came from, and which address it asked, in ENDPOINT_WORDS words at endpoints[at]; its
- * way, if it has one, in those behind.
+ * Saves the sender and the local address of datagram `i` in ENDPOINT_WORDS words at endpoints[at], followed
+ * by its route if it has one.
  */
 export function saveEndpoint(inbox: Inbox, i: number, endpoints: Int32Array, at: number): void {
   const f = i * ADDRESS_WORDS
@@ -238,7 +243,7 @@ export function saveEndpoint(inbox: Inbox, i: number, endpoints: Int32Array, at:
   for (let j = 0; j < n; j++) endpoints[at + ENDPOINT_WORDS + j] = inbox.ways[i * n + j]!
 }
 
-/** Copies datagram i of one inbox to slot j of another of the same family. */
+/** Copies datagram `i` of one inbox to slot `j` of another with the same family. */
 export function copyDatagram(source: Inbox, i: number, target: Inbox, j: number): void {
   const length = source.lengths[i * 16 + 14]!
   const from = i * source.strideWords * 4

@@ -1,6 +1,5 @@
-// What every kind of UDP socket must do, asked from outside through real clients: the whole way through a
-// worker thread, the rings and a table. mmsg.test.ts and dgram.test.ts run it. Gaps are named by the one who
-// has them.
+// Shared end-to-end tests for every UDP socket implementation, with real clients, a worker thread, the rings
+// and a table. mmsg.test.ts and dgram.test.ts run them and declare their implementation's limitations.
 
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
@@ -23,20 +22,20 @@ import { LocalReplica } from './local-replica.case.ts'
 import type { WorkerLimits } from './orders.ts'
 import { createEventFd, startUdpWorkers, UdpOpenError, type UdpWorkers } from './start.ts'
 
-/** Addresses of both ends. */
-export type Ends = {
+/** The server and client addresses to test with. */
+export type TestAddresses = {
   readonly server: string
   readonly client: string
-  /** Of another client, and a network that has it and not the first. */
+  /** The address of a second client. `othersNetwork` contains it but not the first client. */
   readonly other: string
   readonly othersNetwork: string
   readonly server6: string
   readonly client6: string
-  /** Further addresses at which the server is asked. */
+  /** Additional addresses of the server. */
   readonly more: readonly [string, string]
 }
 
-const LOOPBACK: Ends = {
+const LOOPBACK: TestAddresses = {
   server: '127.0.0.1',
   client: '127.0.0.1',
   other: '127.0.0.9',
@@ -48,11 +47,11 @@ const LOOPBACK: Ends = {
 
 export type SocketTraits = {
   readonly useDgram: boolean
-  /** Answers leave from the address that was asked, on sockets bound to all of them. */
+  /** True if a wildcard socket responds from the address that the request was sent to. */
   readonly answersFromAsked: boolean
-  /** Default: one machine. */
-  readonly ends?: Ends
-  /** Default: `startUdpWorkers`. */
+  /** Defaults to loopback addresses. */
+  readonly ends?: TestAddresses
+  /** Defaults to `startUdpWorkers`. */
   readonly start?: typeof startUdpWorkers
 }
 
@@ -60,12 +59,12 @@ type World = {
   readonly replica: LocalReplica
   readonly workers: UdpWorkers
   readonly clients: TestClient[]
-  readonly ends: Ends
+  readonly ends: TestAddresses
 }
 
 const worlds: World[] = []
 
-async function world(
+async function setUp(
   traits: SocketTraits,
   hosts: readonly string[],
   options: { workers?: number; parked?: number; limits?: Partial<WorkerLimits>; details?: boolean } = {},
@@ -87,15 +86,15 @@ async function world(
     useDgram: traits.useDgram,
     limits: { ...options.limits },
   })
-  const made = { replica, workers, clients: [], ends: traits.ends ?? LOOPBACK }
-  worlds.push(made)
-  return made
+  const created = { replica, workers, clients: [], ends: traits.ends ?? LOOPBACK }
+  worlds.push(created)
+  return created
 }
 
 async function client(w: World, host = w.ends.server, from?: string): Promise<TestClient> {
-  const made = await TestClient.open(host, w.workers.ports.udp, from)
-  w.clients.push(made)
-  return made.connect()
+  const created = await TestClient.open(host, w.workers.ports.udp, from)
+  w.clients.push(created)
+  return created.connect()
 }
 
 async function end(w: World): Promise<void> {
@@ -107,24 +106,31 @@ async function end(w: World): Promise<void> {
   await w.replica.end()
 }
 
-/** What came by another socket than a connect may be counted after that was answered: waits a while. */
+/**
+ * Waits up to 5 s for a counter to reach `count`. Datagrams on another socket may be counted after a connect
+ * has been served.
+ */
 async function reaches(w: World, counter: UdpCounter, count: number): Promise<void> {
   const until = Date.now() + 5000
   while (w.workers.counters()[counter] < count && Date.now() < until) await new Promise(setImmediate)
 }
 
-function peersOf(answer: Answer): string[] {
-  assert.equal(answer.kind, 'announce', `answered ${answer.kind === 'error' ? answer.message : answer.kind}`)
-  return (answer as AnnounceAnswer).peers.map(({ address, port }) => `${address}:${port}`).sort()
+function peersOf(response: Answer): string[] {
+  assert.equal(
+    response.kind,
+    'announce',
+    `answered ${response.kind === 'error' ? response.message : response.kind}`,
+  )
+  return (response as AnnounceAnswer).peers.map(({ address, port }) => `${address}:${port}`).sort()
 }
 
-const countsOf = (answer: Answer) => (answer as ScrapeAnswer).counts
+const countsOf = (response: Answer) => (response as ScrapeAnswer).counts
 
-/** Registers the cases. */
+/** Registers the tests. */
 export function socketCases(name: string, traits: SocketTraits): void {
   const {
     server,
-    client: asker,
+    client: clientAddress,
     other: second,
     othersNetwork,
     server6,
@@ -135,8 +141,8 @@ export function socketCases(name: string, traits: SocketTraits): void {
     for (const w of [...worlds]) await end(w)
   })
 
-  test(`${name}: a swarm over IPv4, from join to stop`, async () => {
-    const w = await world(traits, [server])
+  test(`${name}: serves an IPv4 swarm from started to stopped`, async () => {
+    const w = await setUp(traits, [server])
     const a = await client(w)
     const b = await client(w)
     const infoHash = hash20(1)
@@ -144,8 +150,8 @@ export function socketCases(name: string, traits: SocketTraits): void {
     assert.deepEqual(peersOf(first), [])
     assert.ok(first.kind === 'announce' && first.leechers === 1 && first.seeders === 0)
     assert.ok(first.intervalSeconds >= 1620 && first.intervalSeconds <= 1800, `${first.intervalSeconds}`)
-    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002, left: 0n })), [`${asker}:1001`])
-    assert.deepEqual(peersOf(await a.announce({ infoHash, port: 1001, event: 0 })), [`${asker}:1002`])
+    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002, left: 0n })), [`${clientAddress}:1001`])
+    assert.deepEqual(peersOf(await a.announce({ infoHash, port: 1001, event: 0 })), [`${clientAddress}:1002`])
     assert.deepEqual(countsOf(await a.scrape([infoHash, hash20(2)])), [
       { seeders: 1, completed: 0, leechers: 1 },
       { seeders: 0, completed: 0, leechers: 0 },
@@ -157,8 +163,8 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await end(w)
   })
 
-  test(`${name}: the same over ::1, with 18-byte peers, beside IPv4 in one worker`, async () => {
-    const w = await world(traits, [server, server6])
+  test(`${name}: serves IPv6 with 18-byte peers alongside IPv4 in one worker`, async () => {
+    const w = await setUp(traits, [server, server6])
     const infoHash = hash20(3)
     const a = await client(w, server6)
     const b = await client(w, server6)
@@ -170,11 +176,11 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await end(w)
   })
 
-  test(`${name}: a thousand requests at once from many sources and over several workers are all answered`, async () => {
-    const w = await world(traits, ['0.0.0.0'], { workers: process.platform === 'linux' ? 2 : 1 })
+  test(`${name}: responds to 1,000 concurrent requests from many clients across several workers`, async () => {
+    const w = await setUp(traits, ['0.0.0.0'], { workers: process.platform === 'linux' ? 2 : 1 })
     const clients = await Promise.all(Array.from({ length: 20 }, () => client(w)))
     const infoHash = hash20(4)
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       Array.from({ length: 1000 }, (_, i) =>
         clients[i % 20]!.announce({
           infoHash: i < 500 ? infoHash : hash20(100 + i),
@@ -183,7 +189,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
         }),
       ),
     )
-    for (const answer of answers) assert.equal(answer.kind, 'announce')
+    for (const response of responses) assert.equal(response.kind, 'announce')
     const scraped = await clients[0]!.scrape([infoHash])
     assert.equal(countsOf(scraped)[0]!.leechers, 500)
     assert.equal(w.workers.counters().announces, 1000)
@@ -195,8 +201,8 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await end(w)
   })
 
-  test(`${name}: what is no request gets silence, what is proven but wrong gets an error`, async () => {
-    const w = await world(traits, [server])
+  test(`${name}: drops unauthenticated datagrams and sends errors for malformed requests with a valid connection ID`, async () => {
+    const w = await setUp(traits, [server])
     const c = await client(w)
     const infoHash = hash20(5)
     const good = c.announceBytes({ infoHash }, 77)
@@ -208,9 +214,9 @@ export function socketCases(name: string, traits: SocketTraits): void {
     c.sendRaw(badId)
     c.sendRaw(new Uint8Array(1400).fill(0xff))
     assert.ok(await c.silence(), 'nothing came back')
-    const wrong = async (bytes: Uint8Array, words: RegExp) => {
-      const answer = await c.ask(bytes, 77)
-      assert.match(answer.kind === 'error' ? answer.message : answer.kind, words)
+    const wrong = async (bytes: Uint8Array, pattern: RegExp) => {
+      const response = await c.ask(bytes, 77)
+      assert.match(response.kind === 'error' ? response.message : response.kind, pattern)
     }
     await wrong(good.subarray(0, ANNOUNCE_BYTES - 1), /cut short/)
     await wrong(good.subarray(0, 16), /cut short/)
@@ -230,8 +236,8 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await end(w)
   })
 
-  test(`${name}: the largest datagrams: 74 info_hashes, options of a kilobyte, more than a slot holds`, async () => {
-    const w = await world(traits, [server], { details: true })
+  test(`${name}: handles 74 info_hashes, 1 KB of options and datagrams larger than a slot`, async () => {
+    const w = await setUp(traits, [server], { details: true })
     const c = await client(w)
     const hashes = Array.from({ length: 74 }, (_, i) => hash20(1000 + i))
     await c.announce({ infoHash: hashes[73]!, left: 0n })
@@ -243,8 +249,8 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await end(w)
   })
 
-  test(`${name}: without a leader a connect is answered, requests wait and are answered once there is one`, async () => {
-    const w = await world(traits, [server], { limits: { waiting: 8, parkForMs: 60_000 } })
+  test(`${name}: without a leader, serves connects and queues other requests until there is one`, async () => {
+    const w = await setUp(traits, [server], { limits: { waiting: 8, parkForMs: 60_000 } })
     const c = await client(w)
     const late = await TestClient.open(server, w.workers.ports.udp)
     w.clients.push(late)
@@ -257,28 +263,28 @@ export function socketCases(name: string, traits: SocketTraits): void {
       })
     const scrape = note('scrape', c.scrape([hash20(7)]))
     await note('connect', late.connect())
-    c.sendRaw(new Uint8Array(40)) // no request: takes no place
+    c.sendRaw(new Uint8Array(40)) // not a request, so not queued
     while (w.workers.counters().waited < 1) await new Promise(setImmediate)
     for (let i = 0; i < 10; i++) c.sendRaw(c.announceBytes({ infoHash: hash20(7), port: 3000 + i }, 500 + i))
     while (w.workers.counters().waitingFull < 3) await new Promise(setImmediate)
     assert.deepEqual(order, ['connect'])
     while (w.workers.counters().waitingNow !== 8) await new Promise(setImmediate)
-    const answers = Promise.all([500, 501, 502, 503, 504, 505, 506].map((t) => c.expect(t)))
+    const responses = Promise.all([500, 501, 502, 503, 504, 505, 506].map((t) => c.expect(t)))
     w.replica.control.setState(SERVING)
     await scrape
-    for (const answer of await answers) assert.equal(answer.kind, 'announce')
+    for (const response of await responses) assert.equal(response.kind, 'announce')
     await end(w)
   })
 
-  test(`${name}: a lease that runs out holds answers back without a change of state`, async () => {
-    const w = await world(traits, [server], { limits: { parkForMs: 60_000 } })
+  test(`${name}: withholds responses while the lease is expired`, async () => {
+    const w = await setUp(traits, [server], { limits: { parkForMs: 60_000 } })
     const c = await client(w)
     w.replica.control.setLeaseUntil(0)
     let answered = false
     const scrape = c.scrape([hash20(8)]).finally(() => {
       answered = true
     })
-    // A turn that began before the lease ended may have decided it; the answer is held back all the same.
+    // An iteration that began under the lease may have built the response. It must still be withheld.
     while (w.workers.counters().waited < 1) await new Promise(setImmediate)
     assert.equal(answered, false)
     w.replica.control.setLeaseUntil(Infinity)
@@ -286,8 +292,8 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await end(w)
   })
 
-  test(`${name}: whose network is denied hears nothing; others are answered`, async () => {
-    const w = await world(traits, [server])
+  test(`${name}: drops datagrams from a denied network and serves other clients`, async () => {
+    const w = await setUp(traits, [server])
     const [a, b] = [await client(w), await client(w, server, second)]
     changeNetworks(w.replica.store, 'add', 0, parseNetwork(othersNetwork)!)
     while (w.workers.counters().deniedNetwork === 0) {
@@ -298,8 +304,8 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await end(w)
   })
 
-  test(`${name}: outcomes of changes: refused is an error, unknown is silence, late is silence, full is dropped`, async () => {
-    const w = await world(traits, [server], { parked: 4, limits: { parkForMs: 300_000 } })
+  test(`${name}: sends an error for a rejected change and nothing for an unknown outcome or a full queue`, async () => {
+    const w = await setUp(traits, [server], { parked: 4, limits: { parkForMs: 300_000 } })
     const c = await client(w)
     w.replica.outcome = REFUSED
     const refused = await c.announce({ infoHash: hash20(9) })
@@ -315,17 +321,17 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await reaches(w, 'parkedFull', 2)
     assert.equal(w.workers.counters().parkedFull, 2, 'one slot fewer than the ring has')
     while (w.workers.counters().parkedNow !== 3) await new Promise(setImmediate)
-    const answers = Promise.all([10, 11, 12].map((transaction) => c.expect(transaction)))
+    const responses = Promise.all([10, 11, 12].map((transaction) => c.expect(transaction)))
     w.replica.holding = false
-    await answers
+    await responses
     w.replica.control.setDiskFull(true)
     const full = await c.announce({ infoHash: hash20(10) })
     assert.match(full.kind === 'error' ? full.message : '', /try again/)
     await end(w)
   })
 
-  test(`${name}: an outcome after the longest wait frees the slot and answers nobody`, async () => {
-    const w = await world(traits, [server], { limits: { parkForMs: 1 } })
+  test(`${name}: an outcome after the timeout frees the slot and sends no response`, async () => {
+    const w = await setUp(traits, [server], { limits: { parkForMs: 1 } })
     const c = await client(w)
     w.replica.holding = true
     c.sendRaw(c.announceBytes({ infoHash: hash20(11) }, 1))
@@ -339,24 +345,24 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await end(w)
   })
 
-  test(`${name}: to stop, parked requests are answered first`, async () => {
-    const w = await world(traits, [server], { limits: { parkForMs: 60_000 } })
+  test(`${name}: responds to pending requests before it stops`, async () => {
+    const w = await setUp(traits, [server], { limits: { parkForMs: 60_000 } })
     const c = await client(w)
     w.replica.holding = true
-    const answer = c.announce({ infoHash: hash20(12) })
+    const response = c.announce({ infoHash: hash20(12) })
     while (w.workers.counters().parkedNow < 1) await new Promise(setImmediate)
     const stopped = w.workers.stop()
     const { sleeps } = w.workers.counters()
     while (w.workers.counters().sleeps < sleeps + 3) await new Promise(setImmediate)
     w.replica.holding = false
-    assert.equal((await answer).kind, 'announce')
+    assert.equal((await response).kind, 'announce')
     await stopped
     await end(w)
   })
 
-  test(`${name}: a port that is taken is said by name, with the way out`, async () => {
-    const w = await world(traits, [server], { workers: process.platform === 'linux' ? 2 : 1 })
-    // Two workers share a port; they must not share it with another tracker all the same.
+  test(`${name}: the error for a port in use names the port and --udp-port`, async () => {
+    const w = await setUp(traits, [server], { workers: process.platform === 'linux' ? 2 : 1 })
+    // Workers share a port through SO_REUSEPORT, but must not share it with another tracker.
     const producers = [1, 2].map(() =>
       createEventFd(traits.useDgram).then((fd) => producerBuffers(16, 16, fd)),
     )
@@ -379,12 +385,14 @@ export function socketCases(name: string, traits: SocketTraits): void {
 
   if (!traits.answersFromAsked) return
   const skip = process.platform === 'linux' ? false : 'only Linux answers at all of 127/8'
-  test(`${name}: answers leave from the address that was asked`, { skip }, async () => {
-    const w = await world(traits, ['0.0.0.0', '::'])
-    const c = await client(w, more[0], asker)
+  test(`${name}: responds from the address that the request was sent to`, { skip }, async () => {
+    const w = await setUp(traits, ['0.0.0.0', '::'])
+    const c = await client(w, more[0], clientAddress)
     assert.deepEqual(peersOf(await c.announce({ infoHash: hash20(13), port: 1001 })), [])
     const other = await client(w, more[1], second)
-    assert.deepEqual(peersOf(await other.announce({ infoHash: hash20(13), port: 1002 })), [`${asker}:1001`])
+    assert.deepEqual(peersOf(await other.announce({ infoHash: hash20(13), port: 1002 })), [
+      `${clientAddress}:1001`,
+    ])
     const six = await client(w, server6)
     assert.deepEqual(peersOf(await six.announce({ infoHash: hash20(13), port: 1003 })), [])
     await end(w)

@@ -1,59 +1,74 @@
-// What the worker sees of a UDP socket, whoever makes the system calls: mmsg.ts (batches, Linux) or dgram.ts
-// (anywhere). Refuses: to know either of them.
+// The UDP socket interface that a worker uses. mmsg.ts implements it with batched system calls on Linux, and
+// dgram.ts implements it portably.
 
 import type { Inbox, Outbox } from './slots.ts'
 
 export type UdpSocketOptions = {
   /**
-   * A literal address; `0.0.0.0` and `::` mean all. Its family is the socket's; IPv6 sockets take no IPv4.
+   * A literal IP address, which also determines the socket's family. `0.0.0.0` and `::` are wildcards. IPv6
+   * sockets do not accept IPv4.
    */
   readonly host: string
-  /** 0: any free one. */
+  /** 0 picks a free port. */
   readonly port: number
-  /** Several sockets (one a worker) share the port; the kernel spreads clients over them (SO_REUSEPORT). */
+  /**
+   * Sets SO_REUSEPORT, so that each worker has its own socket on the port and the kernel distributes clients
+   * among them.
+   */
   readonly reusePort: boolean
-  /** Asked for, bytes; the kernel may grant less (net.core.rmem_max). */
+  /** Requested size in bytes. The kernel may grant less (net.core.rmem_max). */
   readonly receiveBufferBytes: number
   readonly sendBufferBytes: number
-  /** Datagrams a system call, each way. */
+  /** Maximum number of datagrams per system call, in each direction. */
   readonly batch: number
-  /** Bytes of the largest answer. */
+  /** Maximum response size in bytes. */
   readonly answerBytes: number
-  /** Of the longest datagram that is taken whole. Default: of the largest request. */
+  /**
+   * Size of the largest datagram that is received without truncation. Defaults to the size of the largest
+   * request.
+   */
   readonly receiveBytes?: number
 }
 
 export type UdpSocket = {
   readonly family: 4 | 6
-  /** What comes by it was sent to a group: only the leader answers, and what has arrived since it leads. */
+  /**
+   * True if the socket carries multicast requests. Only the leader serves them, and only those that arrived
+   * during its term.
+   */
   readonly toGroup?: boolean
-  /** Looking whether something has come costs no system call. */
+  /** True if polling the socket needs no system call. */
   readonly quickToAsk?: boolean
-  /** More has come than the last `receive` took, though it was no full batch. */
+  /** True if more datagrams are queued, although the last `receive` did not return a full batch. */
   readonly moreWaits?: boolean
   readonly port: number
-  /** Granted by the kernel, bytes. */
+  /** The size that the kernel granted, in bytes. */
   readonly receiveBufferBytes: number
   readonly inbox: Inbox
   readonly outbox: Outbox
-  /** Datagrams now in the inbox, up to a batch; 0: none waiting. Those of the call before are gone. */
+  /**
+   * Receives up to one batch into the inbox, replacing its previous content. Returns the number of datagrams,
+   * or 0 if none are queued.
+   */
   receive(): number
   /**
-   * Sends everything in the outbox and empties it; returns how many the kernel took. Waits for room a few
-   * milliseconds.
+   * Sends and empties the outbox. Returns the number of datagrams that the kernel accepted. If the send
+   * buffer is full, it waits a few milliseconds.
    */
   send(): number
-  /** Datagrams that arrived and found no room, since the socket was opened. */
+  /** Returns the total number of datagrams dropped because the receive buffer was full. */
   drops(): number
   /**
-   * Datagrams not sent because of an error of their own (no route, address in the way), since it was opened.
+   * Total number of datagrams that could not be sent because of an error specific to them, such as a missing
+   * route.
    */
   readonly sendErrors: number
   close(): void
 }
 
 /**
- * A socket could not be opened. `code` is errno's name: EADDRINUSE, EACCES, EADDRNOTAVAIL, EAFNOSUPPORT...
+ * A socket could not be opened. `code` is the errno name, such as EADDRINUSE, EACCES, EADDRNOTAVAIL or
+ * EAFNOSUPPORT.
  */
 export class UdpOpenError extends Error {
   override name = 'UdpOpenError'
@@ -61,7 +76,7 @@ export class UdpOpenError extends Error {
   readonly host: string
   readonly port: number
 
-  /** `flag`: the option that moves it. */
+  /** `flag` is the command-line flag that changes the port. */
   constructor(code: string, host: string, port: number, step: string, flag = 'udp-port') {
     super(openMessage(code, host, port, step, flag))
     this.code = code

@@ -1,5 +1,5 @@
-// Starts and ends the UDP workers, for the main thread.
-// Refuses: to restart a worker: one that ends by itself has failed, and the owner ends the process.
+// Starts and stops the UDP worker threads from the main thread. Workers are not restarted. An unexpected exit
+// is a failure, and the caller then ends the process.
 
 import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
@@ -12,18 +12,19 @@ import { OutcomeRing } from '../threads/outcome.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import { monotonicMs } from '../threads/state.ts'
 import { counterBuffer, countsOf, sumCounters, type UdpCounter } from './counters.ts'
-import type { ProxiedPlace } from './open.ts'
-import type { WorkerLimits, WorkerNews, WorkerOrders } from './orders.ts'
+import type { ProxiedListener } from './open.ts'
+import type { UdpWorkerConfig, UdpWorkerStartup, WorkerLimits } from './orders.ts'
 import { UdpOpenError } from './socket.ts'
-import type { XdpPlace } from './xdp/attach.ts'
+import type { XdpAttachment } from './xdp/attach.ts'
 import { shareOf } from './xdp/share.ts'
 
 /**
- * Of a worker's heap: hardly anything is allocated there, and V8 would let garbage lie around up to 48 MiB.
+ * Young generation size of a worker's heap, in MiB. Workers allocate very little, and V8 would otherwise let
+ * garbage grow to 48 MiB.
  */
 const YOUNG_MIB = 3
-/** Between two looks whether datagrams are lost, milliseconds. */
-const LOOK_MS = 1000
+/** Interval between checks for dropped datagrams, in milliseconds. */
+const LOSS_CHECK_MS = 1000
 
 export { UdpOpenError } from './socket.ts'
 
@@ -40,63 +41,71 @@ const UDP_LIMITS: WorkerLimits = {
 }
 
 export type UdpOptions = {
-  /** Literal addresses, each gets a socket in every worker; `0.0.0.0` and `::` for all of a family. */
+  /** Literal IP addresses. Every worker opens one socket for each. `0.0.0.0` and `::` are wildcards. */
   readonly hosts: readonly string[]
-  /** 0: any free one, the same for all hosts. */
+  /** 0 picks a free port, the same for all hosts. */
   readonly port: number
-  /** The port for proxies; the first worker has it. Default: none. */
-  readonly proxied?: ProxiedPlace | null
+  /** The port for proxies, which the first worker serves. Disabled by default. */
+  readonly proxied?: ProxiedListener | null
   readonly buffers: StoreBuffers
-  /** The buffer of `Control`. */
+  /** The shared buffer of `Control`. */
   readonly control: SharedArrayBuffer
-  /** One a worker: so many workers. Made with `createEventFd`. */
+  /** One per worker, which determines the number of workers. Create their eventfds with `createEventFd`. */
   readonly producers: readonly ProducerBuffers[]
   readonly limits?: Partial<WorkerLimits>
-  /** An interface whose queues are shared out among the workers; the sockets have what else comes. */
-  readonly xdp?: XdpPlace | null
-  /** Sockets of node:dgram even where batches are to be had. The producers have no eventfd then. */
+  /**
+   * An AF_XDP interface whose queues are divided among the workers. The regular sockets receive all other
+   * traffic.
+   */
+  readonly xdp?: XdpAttachment | null
+  /** Uses node:dgram even if batched system calls are available. The producers must then have no eventfd. */
   readonly useDgram?: boolean
 }
 
 export type UdpPorts = {
   readonly udp: number
-  /** For proxies; 0: there is none. */
+  /** The port for proxies, or 0 if there is none. */
   readonly proxiedUdp: number
 }
 
 export type UdpWorkers = {
   readonly ports: UdpPorts
-  /** True: batched system calls; false: node:dgram. */
+  /** True if batched system calls are used, false for node:dgram. */
   readonly native: boolean
-  /** What the kernel granted the first worker's sockets, bytes. */
+  /** The receive buffer sizes that the kernel granted to the first worker's sockets, in bytes. */
   readonly receiveBufferBytes: readonly number[]
-  /** Sums over all workers, by the names of counters.ts. */
+  /** Returns the counters (counters.ts), summed over all workers. */
   counters(): Record<UdpCounter, number>
-  /** Queues served by AF_XDP, and why others are not. */
+  /** The number of queues served by AF_XDP, and the reasons why others are not. */
   readonly xdp: { readonly queues: number; readonly faults: readonly string[] }
-  /** Networks that flood while datagrams are lost, the heaviest first: for people. */
+  /** Returns warnings that name the busiest networks while datagrams are being dropped. */
   floods(): string[]
-  /** What talkers.ts reads, one a worker. */
+  /** The top-talker buffers (budget/talkers.ts), one per worker. */
   readonly talkers: readonly SharedArrayBuffer[]
-  /** Answers what is parked, closes the sockets, ends the threads. */
+  /** Completes pending requests, closes the sockets and ends the threads. */
   stop(): Promise<void>
-  /** Resolves with the reason when a worker ends that was not told to. */
+  /** Resolves with the cause if a worker exits unexpectedly. */
   readonly failed: Promise<Error>
 }
 
-/** Are batched system calls to be had here? */
+/** True if batched system calls are available. */
 export const nativeUdp = (): Promise<boolean> =>
   import('./mmsg.ts').then(
     () => true,
     () => false,
   )
 
-/** For `producerBuffers`: what wakes a UDP worker; -1 where it sleeps in the event loop. */
+/**
+ * Creates the eventfd that wakes a UDP worker, for `producerBuffers`. Returns -1 if the worker uses the event
+ * loop instead.
+ */
 export async function createEventFd(useDgram = false): Promise<number> {
   return useDgram || !(await nativeUdp()) ? -1 : (await import('./mmsg.ts')).createEventFd()
 }
 
-/** Rejects with UdpOpenError (EADDRINUSE says which port, and how to move); nothing is left open then. */
+/**
+ * Starts the workers. Rejects with a UdpOpenError if a port cannot be opened, and then leaves nothing open.
+ */
 export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> {
   const { producers, hosts } = options
   const native = options.useDgram !== true && (await nativeUdp())
@@ -105,23 +114,23 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   if (producers.some(({ eventFd }) => eventFd >= 0 !== native))
     throw new RangeError('producers of UDP workers have an eventfd exactly if sockets are native')
   const { xdp = null } = options
-  const held = xdp === null ? null : (await import('./xdp/hold.ts')).hold(xdp, hosts, options.buffers)
+  const xdpHandle = xdp === null ? null : (await import('./xdp/hold.ts')).hold(xdp, hosts, options.buffers)
   const port = await freePort(hosts, options.port).catch((error) => {
-    held?.letGo()
+    xdpHandle?.letGo()
     throw error
   })
   const stopBuffer = new SharedArrayBuffer(4)
   const own = { port, native, limits: { ...UDP_LIMITS, ...options.limits }, stop: stopBuffer }
-  const running = producers.map((_, i) => start(ordersOf(options, i, own)))
+  const running = producers.map((_, i) => start(configOf(options, i, own)))
   let stopping = false
-  let looking: NodeJS.Timeout | undefined
+  let lossTimer: NodeJS.Timeout | undefined
   const stop = async () => {
     stopping = true
-    clearInterval(looking)
+    clearInterval(lossTimer)
     Atomics.store(new Int32Array(stopBuffer), 0, 1)
     for (const { orders } of running) wake(orders.producer)
     await Promise.all(running.map(({ ended }) => ended))
-    held?.letGo()
+    xdpHandle?.letGo()
   }
   const failed = Promise.race(
     running.map(async ({ ended, orders }) => {
@@ -130,9 +139,9 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
       return error ?? new Error(`thread ${orders.name} ended by itself`)
     }),
   )
-  let news: Started[]
+  let startup: Started[]
   try {
-    news = await Promise.all(running.map(({ started }) => started))
+    startup = await Promise.all(running.map(({ started }) => started))
   } catch (error) {
     await stop()
     throw error
@@ -140,18 +149,18 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   const counts = running.map(({ orders }) => countsOf(orders.counters))
   const talkers = running.map(({ orders }) => orders.talkers)
   const losses = new Losses()
-  looking = setInterval(() => {
+  lossTimer = setInterval(() => {
     const now = monotonicMs()
     losses.look(sumCounters(counts).socketDrops, () => talkersOf(talkers, now).networks, now)
-  }, LOOK_MS)
+  }, LOSS_CHECK_MS)
   return {
-    ports: { udp: port, proxiedUdp: news[0]!.proxiedPort },
+    ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },
     native,
-    receiveBufferBytes: news[0]!.receiveBufferBytes,
-    counters: () => withDenied(sumCounters(counts), held?.dropped() ?? 0),
+    receiveBufferBytes: startup[0]!.receiveBufferBytes,
+    counters: () => withDenied(sumCounters(counts), xdpHandle?.dropped() ?? 0),
     xdp: {
-      queues: news.reduce((sum, { xdp }) => sum + xdp.queues, 0),
-      faults: news.flatMap(({ xdp }) => (xdp.fault === '' ? [] : [xdp.fault])),
+      queues: startup.reduce((sum, { xdp }) => sum + xdp.queues, 0),
+      faults: startup.flatMap(({ xdp }) => (xdp.fault === '' ? [] : [xdp.fault])),
     },
     floods: () => losses.warnings(),
     talkers,
@@ -160,7 +169,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   }
 }
 
-/** What the program at the interface has dropped counts as it would have in a worker. */
+/** Adds the datagrams that the XDP program dropped, as if a worker had dropped them. */
 const withDenied = (sums: Record<UdpCounter, number>, dropped: number): Record<UdpCounter, number> => ({
   ...sums,
   received: sums.received + dropped,
@@ -174,7 +183,7 @@ type Shared = {
   readonly stop: SharedArrayBuffer
 }
 
-const ordersOf = (options: UdpOptions, i: number, { native, ...shared }: Shared): WorkerOrders => ({
+const configOf = (options: UdpOptions, i: number, { native, ...shared }: Shared): UdpWorkerConfig => ({
   ...shared,
   name: `skep-udp-${i}`,
   hosts: options.hosts,
@@ -190,17 +199,17 @@ const ordersOf = (options: UdpOptions, i: number, { native, ...shared }: Shared)
   talkers: talkersBuffer(),
 })
 
-type Started = Extract<WorkerNews, { kind: 'ready' }>
+type Started = Extract<UdpWorkerStartup, { kind: 'ready' }>
 
 type Running = {
-  readonly orders: WorkerOrders
-  /** Sockets are open; rejects if they cannot be. */
+  readonly orders: UdpWorkerConfig
+  /** Resolves when the sockets are open, and rejects if they cannot be opened. */
   readonly started: Promise<Started>
-  /** The thread is over; with the error if that was the reason. */
+  /** Resolves when the thread has ended, with its error or null. */
   readonly ended: Promise<Error | null>
 }
 
-function start(orders: WorkerOrders): Running {
+function start(orders: UdpWorkerConfig): Running {
   const worker = new Worker(new URL('./worker.ts', import.meta.url), {
     workerData: orders,
     name: orders.name,
@@ -211,11 +220,11 @@ function start(orders: WorkerOrders): Running {
     worker.once('exit', () => resolve(null))
   })
   const started = new Promise<Started>((resolve, reject) => {
-    worker.once('message', (news: WorkerNews) => {
-      if (news.kind === 'ready') resolve(news)
+    worker.once('message', (startup: UdpWorkerStartup) => {
+      if (startup.kind === 'ready') resolve(startup)
       else {
-        const flag = news.port === orders.port ? 'udp-port' : 'proxied-udp-port'
-        reject(new UdpOpenError(news.code, news.host, news.port, 'bind', flag))
+        const flag = startup.port === orders.port ? 'udp-port' : 'proxied-udp-port'
+        reject(new UdpOpenError(startup.code, startup.host, startup.port, 'bind', flag))
       }
     })
     ended.then((error) => reject(error ?? new Error(`thread ${orders.name} ended before it was ready`)))
@@ -233,8 +242,8 @@ function wake(producer: ProducerBuffers): void {
 }
 
 /**
- * The port, after one look that nobody holds it: sockets that share a port would share it with another
- * process of the same user too, and each would answer half of the clients.
+ * Checks that the port is free on all hosts and returns it, resolving port 0. SO_REUSEPORT would otherwise
+ * silently share the port with another process of the same user, and each would serve half of the clients.
  */
 async function freePort(hosts: readonly string[], port: number): Promise<number> {
   let found = port

@@ -1,5 +1,5 @@
-// A worker's turns over a socket in memory and a clock that is told: what happens when a lease ends in the
-// middle.
+// Tests the worker loop with an in-memory socket and a manual clock, especially when a lease expires in the
+// middle of an iteration.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -12,27 +12,27 @@ import {
   encodeRequest,
 } from '@skep/wire/udp-tracker.ts'
 import { ID_KEY_WORDS, WINDOW_MS } from '../swarm/connection-id.ts'
-import { levelEntry, settingsEntry } from '../swarm/entry.ts'
+import { clusterVersionEntry, settingsEntry } from '../swarm/entry.ts'
 import { C_ID_KEYS, T_SEQUENCE } from '../swarm/layout.ts'
-import { LEVEL } from '../swarm/level.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/level.ts'
 import { Store } from '../swarm/store.ts'
 import { OutcomeRing } from '../threads/outcome.ts'
 import { producerBuffers } from '../threads/producer.ts'
 import { hash20 } from './client.case.ts'
 import { ANNOUNCES, BUSY_SWARMS } from './counters.ts'
 import { packetBench } from './fuzz.ts'
-import { Gather } from './gather.ts'
+import { WakeupCoalescer } from './gather.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { AF_INET, Inbox, Outbox } from './slots.ts'
 import type { UdpSocket } from './socket.ts'
-import { Turn } from './turn.ts'
+import { WorkerLoop } from './turn.ts'
 
 type Refused = Extract<ReturnType<typeof decodeAnswer>, { kind: 'refused' }>
 
 const BATCH = 16
 const ANSWER_BYTES = 1200
 
-/** A socket that receives what is put into `arriving` and keeps what is sent. */
+/** Creates a socket that receives what is put into `arriving` and records what is sent. */
 function socketInMemory() {
   const arriving: Uint8Array[] = []
   const sent: Uint8Array[] = []
@@ -65,7 +65,10 @@ function socketInMemory() {
   return { socket, arriving, sent }
 }
 
-/** A worker over that socket; `clock`: the times it will see, the last one for ever. */
+/**
+ * Creates a worker on that socket. `clock` holds the successive times that it reads, and the last one
+ * repeats.
+ */
 function worker(replica = new LocalReplica(16 << 20)) {
   const producer = producerBuffers(256, 256)
   replica.serve(producer)
@@ -76,9 +79,15 @@ function worker(replica = new LocalReplica(16 << 20)) {
   const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
   const outcomes = new OutcomeRing(producer.outcomes)
   const parts = { sockets: [socket], packets, pending, ring, touches, outcomes, control, counts }
-  const turn = new Turn({ ...parts, gather: new Gather(0), parkForMs: 3500, waitingMost: BATCH, now })
+  const turn = new WorkerLoop({
+    ...parts,
+    gather: new WakeupCoalescer(0),
+    parkForMs: 3500,
+    waitingMost: BATCH,
+    now,
+  })
   const answers = () => sent.splice(0).map((bytes) => decodeAnswer(bytes, 4))
-  /** What a turn answers to these. */
+  /** Delivers the requests, runs one iteration and returns the responses. */
   const ask = (...requests: Uint8Array[]) => {
     arriving.push(...requests)
     turn.run()
@@ -99,19 +108,21 @@ const refresh = (connectionId: bigint, transactionId: number): Uint8Array =>
 const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hash20(1)] })
 
-const told = (answers: readonly (Answer | Refused)[]): string[] =>
-  answers.flatMap((answer) => (answer.kind === 'refused' ? [] : [`${answer.kind} ${answer.transactionId}`]))
+const summarize = (answers: readonly (Answer | Refused)[]): string[] =>
+  answers.flatMap((response) =>
+    response.kind === 'refused' ? [] : [`${response.kind} ${response.transactionId}`],
+  )
 const idOf = (answers: readonly (Answer | Refused)[]): bigint =>
-  answers.flatMap((answer) => (answer.kind === 'connect' ? [answer.connectionId] : []))[0]!
+  answers.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
 
-test('a lease that ends while those who waited are handled: all are answered once, changes are made once', () => {
+test('if the lease expires while queued requests are handled, each gets one response and each change is made once', () => {
   const { replica, control, turn, clock, answers, ask } = worker()
   const id = idOf(ask(connect(1)))
 
   control.setLeaseUntil(0)
   assert.deepEqual(ask(join(id, 2), scrape(id, 3), join(id, 4), scrape(id, 5)), [])
 
-  // Held when the turn begins, gone when its answers should leave.
+  // The lease is valid at the start of the iteration and expired when the responses are sent.
   control.setLeaseUntil(1000)
   clock.splice(0, 1, 999, 1001)
   turn.run()
@@ -121,30 +132,30 @@ test('a lease that ends while those who waited are handled: all are answered onc
   turn.run()
   replica.step()
   turn.run()
-  assert.deepEqual(told(answers()).sort(), ['announce 2', 'announce 4', 'scrape 3', 'scrape 5'])
+  assert.deepEqual(summarize(answers()).sort(), ['announce 2', 'announce 4', 'scrape 3', 'scrape 5'])
   assert.equal(replica.changes, 2)
 })
 
-test('a known peer whose swarm is being written is answered a moment later, without the log; at last by it', () => {
+test('retries a refresh while its swarm is being written, and commits it as a change after a timeout', () => {
   const { replica, turn, clock, answers, ask, counts } = worker()
   const id = idOf(ask(connect(1)))
   ask(join(id, 2))
   replica.step()
   turn.run()
-  assert.deepEqual(told(answers()), ['announce 2'])
+  assert.deepEqual(summarize(answers()), ['announce 2'])
 
   const { torrents } = new Store(replica.buffers)
-  // Of the first torrent.
+  // Toggle the seqlock of the first torrent.
   const writing = (): void => void torrents[T_SEQUENCE]!++
   writing()
-  assert.deepEqual(told(ask(refresh(id, 2))), [])
+  assert.deepEqual(summarize(ask(refresh(id, 2))), [])
   assert.equal(turn.writerStands, false)
   turn.run()
-  assert.deepEqual(told(answers()), [])
+  assert.deepEqual(summarize(answers()), [])
   assert.equal(turn.writerStands, true)
   writing()
   turn.run()
-  assert.deepEqual(told(answers()), ['announce 2'])
+  assert.deepEqual(summarize(answers()), ['announce 2'])
   assert.equal(turn.writerStands, false)
   assert.equal(replica.changes, 1)
   assert.deepEqual([counts[ANNOUNCES], counts[BUSY_SWARMS]], [2, 1])
@@ -156,11 +167,11 @@ test('a known peer whose swarm is being written is answered a moment later, with
   writing()
   replica.step()
   turn.run()
-  assert.deepEqual(told(answers()), ['announce 2'])
+  assert.deepEqual(summarize(answers()), ['announce 2'])
   assert.equal(replica.changes, 2)
 })
 
-test('a goodbye is not overtaken by what was put off before it', () => {
+test('a postponed refresh does not undo a later stopped announce', () => {
   const { replica, turn, answers, ask } = worker()
   const id = idOf(ask(connect(1)))
   ask(join(id, 2))
@@ -169,7 +180,7 @@ test('a goodbye is not overtaken by what was put off before it', () => {
   answers()
   const { torrents } = new Store(replica.buffers)
   torrents[T_SEQUENCE]!++
-  assert.deepEqual(told(ask(refresh(id, 2))), [])
+  assert.deepEqual(summarize(ask(refresh(id, 2))), [])
   ask(join(id, 2, EVENT_STOPPED))
   torrents[T_SEQUENCE]!++
   replica.step()
@@ -178,51 +189,54 @@ test('a goodbye is not overtaken by what was put off before it', () => {
     replica.step()
   }
   assert.equal(new Store(replica.buffers).peerCount, 0)
-  assert.deepEqual(told(answers()), ['announce 2'])
+  assert.deepEqual(summarize(answers()), ['announce 2'])
 })
 
-test('a connect is answered without a leader, an announce and a scrape wait for one', () => {
+test('without a leader, serves connects and queues announces and scrapes', () => {
   const { replica, control, turn, answers, ask } = worker()
   control.setLeaseUntil(0)
   const first = ask(connect(1))
-  assert.deepEqual(told(first), ['connect 1'])
+  assert.deepEqual(summarize(first), ['connect 1'])
   const id = idOf(first)
-  assert.deepEqual(told(ask(join(id, 2), connect(3), scrape(id, 4), connect(5))), ['connect 3', 'connect 5'])
-  assert.deepEqual(told(ask(scrape(id, 6))), [])
+  assert.deepEqual(summarize(ask(join(id, 2), connect(3), scrape(id, 4), connect(5))), [
+    'connect 3',
+    'connect 5',
+  ])
+  assert.deepEqual(summarize(ask(scrape(id, 6))), [])
   control.setLeaseUntil(Infinity)
   turn.run()
   replica.step()
   turn.run()
-  assert.deepEqual(told(answers()).sort(), ['announce 2', 'scrape 4', 'scrape 6'])
+  assert.deepEqual(summarize(answers()).sort(), ['announce 2', 'scrape 4', 'scrape 6'])
 })
 
-test('who waited for a replica to catch up is judged by the settings that it has caught up with', () => {
+test('applies the current settings to requests that waited for the replica to catch up', () => {
   const { replica, control, turn, answers, ask } = worker()
   const id = idOf(ask(connect(1)))
   control.setLeaseUntil(0)
   assert.deepEqual(ask(join(id, 2)), [])
-  replica.propose(levelEntry(LEVEL, [1, 2, 3, 4]))
+  replica.propose(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
   replica.propose(settingsEntry({ tickets: 'required' }))
   control.setLeaseUntil(Infinity)
   turn.run()
-  assert.deepEqual(told(answers()), ['error 2'])
+  assert.deepEqual(summarize(answers()), ['error 2'])
 })
 
-test('a connect whose lease ends before its answer leaves is answered, once', () => {
+test('responds exactly once to a connect whose lease expires before sending', () => {
   const { control, turn, clock, answers, ask } = worker()
   const id = idOf(ask(connect(1)))
   control.setLeaseUntil(1000)
   clock.splice(0, 1, 999, 1001)
-  assert.deepEqual(told(ask(scrape(id, 2), connect(3), scrape(id, 4), connect(5))), [
+  assert.deepEqual(summarize(ask(scrape(id, 2), connect(3), scrape(id, 4), connect(5))), [
     'connect 3',
     'connect 5',
   ])
   control.setLeaseUntil(Infinity)
   turn.run()
-  assert.deepEqual(told(answers()).sort(), ['scrape 2', 'scrape 4'])
+  assert.deepEqual(summarize(answers()).sort(), ['scrape 2', 'scrape 4'])
 })
 
-test('connects that come before the cluster is known are answered as soon as it is, not only under a lease', () => {
+test('serves connects from before bootstrap as soon as the key is known, even without a lease', () => {
   const replica = new LocalReplica(16 << 20)
   const words = replica.store.control
   const keys = [...words.subarray(C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)]
@@ -234,23 +248,23 @@ test('connects that come before the cluster is known are answered as soon as it 
   words.set(keys, C_ID_KEYS)
   turn.run()
   const now = answers()
-  assert.deepEqual(told(now), ['connect 1', 'connect 3', 'connect 4'])
+  assert.deepEqual(summarize(now), ['connect 1', 'connect 3', 'connect 4'])
   control.setLeaseUntil(Infinity)
-  assert.deepEqual(told(ask(scrape(idOf(now), 5))), ['scrape 5'])
+  assert.deepEqual(summarize(ask(scrape(idOf(now), 5))), ['scrape 5'])
 })
 
-test('an ID from a replica that was cut off for long is good there when it is back', () => {
+test('an ID issued by a long-partitioned replica is valid there after it rejoins', () => {
   const { replica, control, clock, ask } = worker()
   const old = idOf(ask(connect(1)))
   control.setLeaseUntil(0)
   clock[0] = 600_000
   const id = idOf(ask(connect(2)))
-  // The others went on meanwhile.
+  // The rest of the cluster advanced in the meantime.
   for (let ms = 0; ms < 10 * WINDOW_MS; ms += 2000) replica.advance(2000)
   control.setLeaseUntil(Infinity)
   clock[0] = 630_000
-  assert.deepEqual(told(ask(scrape(id, 3))), ['scrape 3'])
-  assert.deepEqual(told(ask(scrape(id + 1n, 4))), [])
+  assert.deepEqual(summarize(ask(scrape(id, 3))), ['scrape 3'])
+  assert.deepEqual(summarize(ask(scrape(id + 1n, 4))), [])
   clock[0] = 600_000 + 2 * WINDOW_MS
-  assert.deepEqual(told(ask(scrape(id, 5), scrape(old, 6))), [])
+  assert.deepEqual(summarize(ask(scrape(id, 5), scrape(old, 6))), [])
 })

@@ -1,8 +1,7 @@
-// Requests that arrived while there was nobody to decide on them (no leader, no lease, still starting): raw
-// copies in order of arrival, bounded in number and in age. A client that gets nothing comes back after 5 to
-// 65 seconds only, so waiting here is what makes a change of leader invisible. Connects wait only where there
-// is no key yet. Refuses: datagrams that
-// are no request by their shape; to wait for ever.
+// Bounded FIFO queue of raw requests that arrived while the replica could not serve them: no leader, no
+// lease, or still starting. A client that gets no response retries only after 5 to 65 seconds, so queueing
+// here hides a leader change from it. Connects are queued only until the connection ID key is known. Callers
+// drop requests that have waited too long.
 
 import { ADDRESS_WORDS, copyDatagram, Inbox } from './slots.ts'
 import { ANNOUNCE, looksLikeConnect, SCRAPE } from './words.ts'
@@ -13,13 +12,13 @@ export class Waiting {
   private head = 0
   count = 0
 
-  /** `slots`: how many may wait; `wayWords`: as the box has them that they come from. */
+  /** `slots` is the capacity. `wayWords` must match the inbox that the datagrams come from. */
   constructor(family: 4 | 6, slots: number, wayWords = 0) {
     this.inbox = new Inbox(family, slots, undefined, { wayWords })
     this.arrivedMs = new Float64Array(slots)
   }
 
-  /** Keeps datagram i of `source`; false if as many wait as may. */
+  /** Queues a copy of datagram `i` of `source`. Returns false if the queue is full. */
   push(source: Inbox, i: number, nowMs: number): boolean {
     const { slots } = this.inbox
     if (this.count === slots) return false
@@ -30,19 +29,19 @@ export class Waiting {
     return true
   }
 
-  /** Slot of the n-th oldest. */
+  /** Returns the slot of the n-th oldest request. */
   slot(n: number): number {
     return (this.head + n) % this.inbox.slots
   }
 
-  /** When the oldest arrived; Infinity if none waits. */
+  /** Arrival time of the oldest request, or Infinity if the queue is empty. */
   get oldestMs(): number {
     return this.count === 0 ? Infinity : this.arrivedMs[this.head]!
   }
 
   /**
-   * Forgets the n oldest, which lie in one run, but the first `count` of `kept`: their slots, in order of
-   * arrival. Those go on waiting, in their order and before all others.
+   * Removes the `n` oldest requests, which must be contiguous, except those whose slots are in
+   * kept[0..count), in order of arrival. Those stay at the front of the queue in the same order.
    */
   shiftBut(n: number, kept: ArrayLike<number>, count: number): void {
     let to = n
@@ -55,7 +54,7 @@ export class Waiting {
     this.shift(to)
   }
 
-  /** Forgets those of which `taken` says that it has taken them; the others keep their order. */
+  /** Removes the requests for which `taken` returns true. The others keep their order. */
   sift(taken: (slot: number) => boolean): void {
     let kept = 0
     for (let n = 0; n < this.count; n++) {
@@ -69,7 +68,7 @@ export class Waiting {
     this.count = kept
   }
 
-  /** What came from where datagram i of `source` comes from is passed over, as if it had never come. */
+  /** Marks all queued datagrams from the sender of datagram `i` of `source`, so that they are skipped. */
   forget(source: Inbox, i: number): void {
     const { from, lengths } = this.inbox
     const at = i * ADDRESS_WORDS
@@ -81,7 +80,7 @@ export class Waiting {
     }
   }
 
-  /** Forgets the n oldest. */
+  /** Removes the `n` oldest requests. */
   shift(n: number): void {
     this.head = (this.head + n) % this.inbox.slots
     this.count -= n
@@ -89,8 +88,8 @@ export class Waiting {
 }
 
 /**
- * Could datagram i be a request: long enough, an action a client may ask, a connect's protocol_id? (IDs tell
- * later.)
+ * True if datagram `i` looks like a request: it is long enough and is an announce, a scrape or a connect with
+ * the right protocol_id. The connection ID is checked later.
  */
 export function looksLikeRequest(inbox: Inbox, i: number): boolean {
   const action = inbox.words[i * inbox.strideWords + 2]!

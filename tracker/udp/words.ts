@@ -1,4 +1,5 @@
-// BEP 15's numbers as raw words, as they lie in a packet: on a little-endian machine action 1 is 0x01000000.
+// BEP 15 constants as the words that a packet's bytes form in memory. On a little-endian machine, action 1 is
+// 0x01000000.
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES } from '@skep/wire/udp-tracker.ts'
 import type { Inbox } from './slots.ts'
@@ -14,7 +15,7 @@ export const EVENT_STOPPED = 0x03000000
 export const MAGIC_LO = 0x17040000
 export const MAGIC_HI = 0x80191027 | 0
 
-/** A connect by its shape: length, action, protocol_id. */
+/** True if datagram `i` has the length, action and protocol_id of a connect request. */
 export function looksLikeConnect(inbox: Inbox, i: number): boolean {
   const w = i * inbox.strideWords
   const { words } = inbox
@@ -26,16 +27,18 @@ export function looksLikeConnect(inbox: Inbox, i: number): boolean {
   )
 }
 
-/** An announce that says something new: started, completed, stopped. */
-export const bearsEvent = (inbox: Inbox, i: number): boolean =>
+/** True if datagram `i` is an announce with an event. */
+export const isEventAnnounce = (inbox: Inbox, i: number): boolean =>
   inbox.lengths[i * 16 + 14]! >= ANNOUNCE_BYTES &&
   inbox.words[i * inbox.strideWords + 2] === ANNOUNCE &&
   inbox.words[i * inbox.strideWords + 20] !== 0
 
-/** An announce that says completed or stopped. */
-export const bearsEnd = (inbox: Inbox, i: number): boolean =>
-  bearsEvent(inbox, i) && inbox.words[i * inbox.strideWords + 20] !== EVENT_STARTED
+/**
+ * True if datagram `i` is an announce with an event other than `started`, such as `completed` or `stopped`.
+ */
+export const isEndAnnounce = (inbox: Inbox, i: number): boolean =>
+  isEventAnnounce(inbox, i) && inbox.words[i * inbox.strideWords + 20] !== EVENT_STARTED
 
-/** Between a number and the word that its big-endian bytes make. */
+/** Swaps the bytes of a 32-bit number, converting between host and network order. */
 export const swap = (x: number): number =>
   ((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)

@@ -1,10 +1,10 @@
-// Which agents may dial out to this replica, so that their pages reach them through it: by default those that
-// show a ticket or a client key of this cluster, whose owner has one because somebody gave it to him.
-// Refuses: to hand on for strangers unless it was said so.
+// Decides which agents may connect to this replica so that their web UI can reach them through it. By default
+// an agent needs a passkey or a client key of this cluster. Agents without credentials are relayed only if
+// `--relay-agents` allows it.
 
 import { Gate } from '../credentials/gate.ts'
-import { REFUSALS } from '../credentials/refusals.ts'
-import { NOTHING, Shown } from '../credentials/shown.ts'
+import { AUTH_FAILURE_MESSAGES } from '../credentials/refusals.ts'
+import { NO_CREDENTIAL, PresentedCredential } from '../credentials/shown.ts'
 import { recordOf } from '../swarm/credentials.ts'
 import type { Store } from '../swarm/store.ts'
 import type { Handshake } from './server.ts'
@@ -15,34 +15,36 @@ const SIGNED = /(^|&)mac=/
 
 export class AgentGate {
   private readonly gate: Gate
-  private readonly whose: RelayedAgents
+  private readonly policy: RelayedAgents
   private readonly store: Store
-  /** Of the ticket or key that was judged last; 0: none. */
+  /** Number of the most recently checked passkey or key, or 0 for none. */
   private number = 0
 
-  constructor(store: Store, whose: RelayedAgents) {
+  constructor(store: Store, policy: RelayedAgents) {
     this.gate = new Gate(store)
-    this.whose = whose
+    this.policy = policy
     this.store = store
   }
 
-  /** For whoever was let in just now: has nobody revoked what he showed? */
+  /**
+   * Returns a function that is true as long as the most recently admitted credential has not been revoked.
+   */
   standing(): () => boolean {
     const { number, store } = this
     return () => number === 0 || recordOf(store, number) >= 0
   }
 
-  /** What the agent's user is told; '': it may come. */
+  /** Authenticates an agent. Returns the rejection message for its user, or '' if it is admitted. */
   refusal({ path, query, ticket }: Handshake): string {
-    if (this.whose === 'nobody') return 'this tracker relays no agents (--relay-agents)'
+    if (this.policy === 'nobody') return 'this tracker relays no agents (--relay-agents)'
     const { gate } = this
-    const shown = new Shown()
-    if (ticket !== null) shown.ticketIn(ticket, 0, ticket.length)
-    else if (SIGNED.test(query)) shown.signedQuery(path, query, 0, query.length)
-    if (shown.kind === NOTHING && this.whose === 'ticket')
+    const credential = new PresentedCredential()
+    if (ticket !== null) credential.ticketIn(ticket, 0, ticket.length)
+    else if (SIGNED.test(query)) credential.signedQuery(path, query, 0, query.length)
+    if (credential.kind === NO_CREDENTIAL && this.policy === 'ticket')
       return 'this tracker relays agents that show a ticket: --relay takes a personal announce URL'
-    this.number = shown.kind === NOTHING ? 0 : shown.number
+    this.number = credential.kind === NO_CREDENTIAL ? 0 : credential.number
     gate.refresh()
-    return REFUSALS[gate.judge(shown, new Int32Array(0), 0, 0)]!
+    return AUTH_FAILURE_MESSAGES[gate.judge(credential, new Int32Array(0), 0, 0)]!
   }
 }

@@ -1,5 +1,5 @@
-// Agents whose connection this replica holds, and the calls of pages to them: who is meant, and what goes on
-// which channel. Refuses: sockets; to read what is said; more calls to an agent at once than a limit.
+// Tracks the agents connected to this replica and multiplexes web UI calls onto their connections, with one
+// channel per call. It does not handle sockets or inspect the relayed data.
 
 import {
   decodeEnd,
@@ -12,28 +12,35 @@ import {
 } from '@skep/wire/agent-relay.ts'
 import { CLOSE } from '@skep/wire/control-socket.ts'
 
-/** Calls to one agent at once. */
-const CALLS_MOST = 64
-/** RFC 6455, 7.4.1 and the registry: the service is started anew, so ask again. */
-const AGAIN = 1012
-const FAULT = 1011
+/** Maximum number of concurrent calls per agent. */
+const MAX_CALLS_PER_AGENT = 64
+/**
+ * WebSocket close code 1012, Service Restart (IANA registry, RFC 6455 section 7.4). The client should
+ * reconnect.
+ */
+const SERVICE_RESTART = 1012
+const INTERNAL_ERROR = 1011
 
-/** A page, here or at another replica. */
+/** A web UI client, on this or another replica. */
 export type Caller = {
   hear(bytes: Uint8Array): void
-  /** As the close frame of its WebSocket. */
+  /** Ends the call with a WebSocket close code and reason. */
   ended(code: number, reason: string): void
 }
 
-/** An agent, as a page has it. */
+/** An agent, as seen by one caller. */
 export type Callee = {
   hear(bytes: Uint8Array): void
-  /** The page is gone. */
+  /** Signals that the caller has disconnected. */
   ended(): void
 }
 
-/** Whom a page means: a byte of `TO` and what belongs to it, a character a byte. */
-export const calledOf = (
+/**
+ * Splits a call's first message into the agent identifier and the payload, or returns null if it is
+ * malformed. The identifier is a `TO` byte followed by a public key or pairing code, with one character per
+ * byte.
+ */
+export const parseCallTarget = (
   message: Uint8Array,
 ): { readonly who: string; readonly first: Uint8Array } | null => {
   const bytes = message[0] === TO.key ? 33 : message[0] === TO.plate ? 1 + PLATE_CHARACTERS : 0
@@ -41,46 +48,46 @@ export const calledOf = (
   return { who: String.fromCharCode(...message.subarray(0, bytes)), first: message.subarray(bytes) }
 }
 
-export class Lines {
-  private readonly agents = new Map<string, HeldAgent>()
+export class ConnectedAgents {
+  private readonly agents = new Map<string, ConnectedAgent>()
 
   get size(): number {
     return this.agents.size
   }
 
   /**
-   * It has proven `key`, and `send` reaches it; whoever had it before is told by `replaced`: its connection
-   * is dead, and it does not know yet.
+   * Registers an agent that has proven ownership of `key`. `send` writes to its connection. An earlier
+   * connection with the same key is presumably dead, and its `replaced` callback is called.
    */
-  hold(key: Uint8Array, send: (frame: Uint8Array) => void, replaced: () => void): HeldAgent {
+  hold(key: Uint8Array, send: (frame: Uint8Array) => void, replaced: () => void): ConnectedAgent {
     const who = String.fromCharCode(TO.key, ...key)
-    const agent = new HeldAgent(who, send, replaced)
+    const agent = new ConnectedAgent(who, send, replaced)
     this.agents.get(who)?.replaced()
     this.agents.set(who, agent)
     return agent
   }
 
-  leave(agent: HeldAgent): void {
+  leave(agent: ConnectedAgent): void {
     if (this.agents.get(agent.who) === agent) this.agents.delete(agent.who)
     agent.gone()
   }
 
-  /** Null: nobody of that name is here. */
+  /** Starts a call. Returns null if the agent is not connected to this replica. */
   call(who: string, first: Uint8Array, caller: Caller): Callee | null {
-    const agent = this.agents.get(who) ?? this.plated(who)
+    const agent = this.agents.get(who) ?? this.findByPairingCode(who)
     return agent?.call(Uint8Array.of(who.charCodeAt(0), ...first), caller) ?? null
   }
 
-  private plated(who: string): HeldAgent | undefined {
+  private findByPairingCode(who: string): ConnectedAgent | undefined {
     if (who.charCodeAt(0) !== TO.plate) return undefined
     for (const agent of this.agents.values()) if (agent.plate === who) return agent
     return undefined
   }
 }
 
-export class HeldAgent {
+export class ConnectedAgent {
   readonly who: string
-  /** As `who` of a call; '': it cannot be paired now. */
+  /** The agent's pairing code, as a call identifier. '' if it is not in pairing mode. */
   plate = ''
   readonly replaced: () => void
   private readonly send: (frame: Uint8Array) => void
@@ -95,8 +102,8 @@ export class HeldAgent {
 
   call(first: Uint8Array, caller: Caller): Callee {
     const channel = ++this.last
-    if (this.calls.size >= CALLS_MOST) {
-      caller.ended(CLOSE.busy, `${CALLS_MOST} pages are connected with this agent`)
+    if (this.calls.size >= MAX_CALLS_PER_AGENT) {
+      caller.ended(CLOSE.busy, `${MAX_CALLS_PER_AGENT} pages are connected with this agent`)
       return { hear() {}, ended() {} }
     }
     this.calls.set(channel, caller)
@@ -106,23 +113,24 @@ export class HeldAgent {
         if (this.calls.has(channel)) this.send(encodeFrame(FRAME.data, channel, bytes))
       },
       ended: () => {
-        if (this.calls.delete(channel)) this.send(encodeFrame(FRAME.end, channel, encodeEnd(AGAIN, '')))
+        if (this.calls.delete(channel))
+          this.send(encodeFrame(FRAME.end, channel, encodeEnd(SERVICE_RESTART, '')))
       },
     }
   }
 
-  /** False: no agent says that. */
+  /** Handles a frame from the agent. Returns false if the frame is invalid. */
   heard({ kind, channel, body }: Frame): boolean {
     const caller = this.calls.get(channel)
     switch (kind) {
       case FRAME.data:
-        // It may be on its way while the page goes.
+        // The caller may have disconnected while the frame was in flight.
         caller?.hear(body)
         return true
       case FRAME.end: {
         this.calls.delete(channel)
         const { code, reason } = decodeEnd(body)
-        caller?.ended(code >= 4000 && code < 5000 ? code : FAULT, reason)
+        caller?.ended(code >= 4000 && code < 5000 ? code : INTERNAL_ERROR, reason)
         return true
       }
       case FRAME.plate:
@@ -134,7 +142,8 @@ export class HeldAgent {
   }
 
   gone(): void {
-    for (const caller of this.calls.values()) caller.ended(AGAIN, 'the agent has lost its connection')
+    for (const caller of this.calls.values())
+      caller.ended(SERVICE_RESTART, 'the agent has lost its connection')
     this.calls.clear()
   }
 }

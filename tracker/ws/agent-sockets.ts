@@ -1,6 +1,6 @@
-// The connections of agents that dialled out to this cluster, and of pages that call them. Refuses: agents
-// that the cluster does not let in, or that cannot prove their key; who is silent, says too much, or does not
-// read.
+// WebSocket connections of the agent relay: agents that have connected to this cluster, and the web UI
+// clients that call them. Rejects agents that are not authorized or cannot prove their key. Disconnects
+// clients that are idle, send oversized messages or do not read.
 
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -19,42 +19,43 @@ import { CLOSE, reasonOf } from '@skep/wire/control-socket.ts'
 import { call, KEY_BYTES } from '@skep/wire/noise.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { AgentCalls } from './agent-calls.ts'
-import { type Callee, calledOf, type HeldAgent, Lines } from './agent-lines.ts'
+import { type Callee, type ConnectedAgent, ConnectedAgents, parseCallTarget } from './agent-lines.ts'
 import type { WebCounts } from './counters.ts'
 import type { Handshake, Share } from './server.ts'
 
-/** Of each sort, at this replica. */
-const AGENTS_MOST = 1000
-const PAGES_MOST = 1000
+/** Maximum numbers of agents and of web UI clients per replica. */
+const MAX_AGENTS = 1000
+const MAX_UI_CLIENTS = 1000
 /**
- * Bytes that may wait for one of them to read. Both sides stop by themselves long before (wire/sealed.ts).
+ * Maximum number of unread bytes per connection. End-to-end flow control normally stops both sides much
+ * earlier (wire/sealed.ts).
  */
-const PAGE_UNREAD_BYTES = 512 * 1024
+const UI_UNREAD_BYTES = 512 * 1024
 const AGENT_UNREAD_BYTES = 8 * 1024 * 1024
-/** Whoever has not said who he is, or whom he wants, milliseconds. */
-const SILENT_MS = 10_000
-/** Codes of RFC 6455 that say: it failed; come again. */
-const FAILED = 1011
-const AGAIN = 1012
-const NOTHING = new Uint8Array(0)
+/** Time limit for an agent to identify itself, or for a web UI client to name an agent, in milliseconds. */
+const IDENTIFY_TIMEOUT_MS = 10_000
+/** WebSocket close codes for an internal error and for a service restart. */
+const INTERNAL_ERROR = 1011
+const SERVICE_RESTART = 1012
+const EMPTY = new Uint8Array(0)
 
 export type AgentSocketsOptions = {
   readonly counts: WebCounts
   readonly now: () => number
-  /** '': it may stay; else why not. */
+  /** Returns the reason for rejecting an agent, or '' if it is admitted. */
   readonly refusal: (request: Handshake) => string
-  /** Of who was let in just now: is the ticket or key that he showed still good? */
+  /** Returns a function that is true as long as the most recently admitted credential is valid. */
   readonly standing: () => () => boolean
-  /** Something for another replica. */
+  /** Sends a message to another replica. */
   readonly relay: (to: number, body: Uint8Array) => void
 }
 
-type Guest = {
+type RelayClient = {
   readonly webSocket: WebSocket
   readonly sinceMs: number
   answered: boolean
   stands: () => boolean
-  /** It has said who it is, or whom it wants. */
+  /** True once the agent has identified itself or the web UI client has named an agent. */
   known: boolean
 }
 
@@ -68,9 +69,9 @@ export class AgentSockets {
     maxPayload: RELAYED_MOST_BYTES,
     handleProtocols: (protocols) => (protocols.has(AGENT_PROTOCOL) ? AGENT_PROTOCOL : PAGE_PROTOCOL),
   })
-  private readonly lines = new Lines()
+  private readonly lines = new ConnectedAgents()
   readonly calls: AgentCalls
-  private readonly guests = new Set<Guest>()
+  private readonly clients = new Set<RelayClient>()
   private pages = 0
   private beatMs = 0
 
@@ -84,85 +85,86 @@ export class AgentSockets {
     return this.lines.size
   }
 
-  /** Sockets, also of those who have not said yet who they are. */
+  /** Number of sockets, including those that have not identified themselves yet. */
   get size(): number {
-    return this.guests.size
+    return this.clients.size
   }
 
   get pagesNow(): number {
     return this.pages
   }
 
-  take(socket: Duplex, asked: Handshake, rest: Buffer, share: Share): void {
-    const headers = Object.fromEntries(asked.fields)
-    const request = { method: asked.method, url: asked.path, headers } as unknown as IncomingMessage
+  take(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void {
+    const headers = Object.fromEntries(handshake.fields)
+    const request = { method: handshake.method, url: handshake.path, headers } as unknown as IncomingMessage
     this.server.handleUpgrade(request, socket, rest, (webSocket) => {
-      const guest = { webSocket, sinceMs: this.o.now(), answered: true, known: false, stands: () => true }
-      this.guests.add(guest)
+      const client = { webSocket, sinceMs: this.o.now(), answered: true, known: false, stands: () => true }
+      this.clients.add(client)
       webSocket.on('error', () => webSocket.terminate())
       webSocket.on('pong', () => {
-        guest.answered = true
+        client.answered = true
       })
-      webSocket.once('close', () => this.guests.delete(guest))
-      if (webSocket.protocol === AGENT_PROTOCOL) this.agent(guest, asked, share)
-      else this.page(guest, headers, share)
-      // It was handed over paused.
+      webSocket.once('close', () => this.clients.delete(client))
+      if (webSocket.protocol === AGENT_PROTOCOL) this.agent(client, handshake, share)
+      else this.page(client, headers, share)
+      // The socket was paused when it was handed over.
       webSocket.resume()
     })
   }
 
-  private agent(guest: Guest, asked: Handshake, share: Share): void {
+  private agent(client: RelayClient, handshake: Handshake, share: Share): void {
     const { counts } = this.o
-    const { webSocket } = guest
-    const refusal = this.o.refusal(asked)
-    if (refusal !== '' || this.lines.size >= AGENTS_MOST) {
+    const { webSocket } = client
+    const refusal = this.o.refusal(handshake)
+    if (refusal !== '' || this.lines.size >= MAX_AGENTS) {
       counts.agentsRefused++
-      if (refusal === '') webSocket.close(CLOSE.busy, `${AGENTS_MOST} agents are connected here`)
+      if (refusal === '') webSocket.close(CLOSE.busy, `${MAX_AGENTS} agents are connected here`)
       else close(webSocket, CLOSE.unauthorized, refusal)
       return
     }
-    guest.stands = this.o.standing()
+    client.stands = this.o.standing()
     const send = (frame: Uint8Array): void => this.send(webSocket, frame, AGENT_UNREAD_BYTES)
     let proof: { readonly key: Uint8Array; readonly finish: (answer: Uint8Array) => object | null } | null =
       null
-    let held: HeldAgent | null = null
+    let connected: ConnectedAgent | null = null
     this.listen(webSocket, share, (bytes) => {
-      const frame = held === null ? null : decodeFrame(bytes)
-      if (held !== null) {
-        if (frame === null || !held.heard(frame)) webSocket.close(CLOSE.malformed, 'no frame of an agent')
+      const frame = connected === null ? null : decodeFrame(bytes)
+      if (connected !== null) {
+        if (frame === null || !connected.heard(frame))
+          webSocket.close(CLOSE.malformed, 'no frame of an agent')
       } else if (proof === null) {
-        const called = bytes.length === KEY_BYTES ? calledBy(bytes) : null
+        const called = bytes.length === KEY_BYTES ? challengeKey(bytes) : null
         if (called === null) return webSocket.close(CLOSE.malformed, 'this is no key')
         proof = { key: bytes, finish: called.finish }
         send(called.message)
       } else if (proof.finish(bytes) === null) webSocket.close(CLOSE.malformed, 'this is not your key')
       else {
         counts.agents++
-        guest.known = true
-        held = this.lines.hold(proof.key, send, () => webSocket.terminate())
-        send(encodeFrame(FRAME.beat, 0, NOTHING))
+        client.known = true
+        connected = this.lines.hold(proof.key, send, () => webSocket.terminate())
+        send(encodeFrame(FRAME.beat, 0, EMPTY))
       }
     })
     webSocket.once('close', () => {
-      if (held !== null) this.lines.leave(held)
+      if (connected !== null) this.lines.leave(connected)
     })
   }
 
-  private page(guest: Guest, headers: Record<string, string>, share: Share): void {
-    const { webSocket } = guest
+  private page(client: RelayClient, headers: Record<string, string>, share: Share): void {
+    const { webSocket } = client
     const { counts, now } = this.o
     const { origin, host } = headers
     if (origin !== undefined && URL.parse(origin)?.host !== host) {
       webSocket.close(CLOSE.unauthorized, 'pages of other origins may not call from here')
       return
     }
-    if (this.pages >= PAGES_MOST) {
-      webSocket.close(CLOSE.busy, `${PAGES_MOST} pages are connected here`)
+    if (this.pages >= MAX_UI_CLIENTS) {
+      webSocket.close(CLOSE.busy, `${MAX_UI_CLIENTS} pages are connected here`)
       return
     }
     this.pages++
     const caller = {
-      hear: (bytes: Uint8Array) => this.send(webSocket, bytes, PAGE_UNREAD_BYTES),
+      hear: (bytes: Uint8Array) => this.send(webSocket, bytes, UI_UNREAD_BYTES),
       ended: (code: number, reason: string) => {
         if (code === RELAY_CLOSE.nobody) counts.agentCallsLost++
         close(webSocket, code, reason)
@@ -171,9 +173,9 @@ export class AgentSockets {
     let callee: Callee | null = null
     this.listen(webSocket, share, (bytes) => {
       if (callee !== null) return callee.hear(bytes)
-      const called = calledOf(bytes)
+      const called = parseCallTarget(bytes)
       if (called === null) return webSocket.close(CLOSE.malformed, 'whom do you mean?')
-      guest.known = true
+      client.known = true
       counts.agentCalls++
       callee = this.lines.call(called.who, called.first, caller) ?? this.calls.call(bytes, caller, now())
     })
@@ -183,14 +185,17 @@ export class AgentSockets {
     })
   }
 
-  /** Each address has its share of the port's turns; who has had his is not read until the next. */
-  private listen(webSocket: WebSocket, share: Share, hear: (bytes: Uint8Array) => void): void {
+  /**
+   * Passes messages to `onMessage`. Pauses the socket until the next iteration once its address has used up
+   * its work budget.
+   */
+  private listen(webSocket: WebSocket, share: Share, onMessage: (bytes: Uint8Array) => void): void {
     webSocket.on('message', (data: RawData, isBinary) => {
       if (webSocket.readyState !== webSocket.OPEN) return
       if (!isBinary) return webSocket.close(CLOSE.malformed, 'messages are bytes')
       const bytes = Uint8Array.from(data as Buffer)
       this.o.counts.agentBytes += bytes.length
-      hear(bytes)
+      onMessage(bytes)
       share.use(bytes.length, bytes.length)
       if (share.room()) return
       webSocket.pause()
@@ -198,51 +203,60 @@ export class AgentSockets {
     })
   }
 
-  private send(webSocket: WebSocket, bytes: Uint8Array, mostBytes: number): void {
-    if (webSocket.bufferedAmount > mostBytes) {
+  private send(webSocket: WebSocket, bytes: Uint8Array, maxUnreadBytes: number): void {
+    if (webSocket.bufferedAmount > maxUnreadBytes) {
       this.o.counts.closedUnread++
       webSocket.terminate()
     } else webSocket.send(bytes)
   }
 
-  /** Several times a second. */
+  /** Sends heartbeats and enforces timeouts. Call several times per second. */
   sweep(nowMs: number): void {
     this.calls.sweep(nowMs)
     if (nowMs - this.beatMs < BEAT_MS) return
     this.beatMs = nowMs
-    for (const guest of this.guests) {
-      const { webSocket, known, answered, sinceMs } = guest
-      if (!answered || (!known && nowMs - sinceMs > SILENT_MS)) {
+    for (const client of this.clients) {
+      const { webSocket, known, answered, sinceMs } = client
+      if (!answered || (!known && nowMs - sinceMs > IDENTIFY_TIMEOUT_MS)) {
         this.o.counts.closedSilent++
         webSocket.terminate()
         continue
       }
-      if (!guest.stands()) close(webSocket, CLOSE.unauthorized, 'its ticket or key was revoked')
-      guest.answered = false
+      if (!client.stands()) close(webSocket, CLOSE.unauthorized, 'its ticket or key was revoked')
+      client.answered = false
       webSocket.ping()
       if (known && webSocket.protocol === AGENT_PROTOCOL)
-        this.send(webSocket, encodeFrame(FRAME.beat, 0, NOTHING), AGENT_UNREAD_BYTES)
+        this.send(webSocket, encodeFrame(FRAME.beat, 0, EMPTY), AGENT_UNREAD_BYTES)
     }
   }
 
-  /** They go to another replica at once. */
+  /** Closes all connections with a code that makes clients reconnect to another replica at once. */
   stop(reason: string): void {
-    for (const { webSocket } of this.guests) close(webSocket, CLOSE.stopping, reason)
+    for (const { webSocket } of this.clients) close(webSocket, CLOSE.stopping, reason)
   }
 
   end(): void {
-    for (const { webSocket } of this.guests) webSocket.terminate()
+    for (const { webSocket } of this.clients) webSocket.terminate()
   }
 }
 
-/** What others said goes on only as a close frame may have it: `ws` throws at anything else. */
+/**
+ * Closes a socket with a code and reason from a remote party. They are sanitized first, because `ws` throws
+ * on values that a close frame cannot carry.
+ */
 function close(webSocket: WebSocket, code: number, reason: string): void {
-  const may = code === CLOSE.stopping || code === FAILED || code === AGAIN || (code >= 4000 && code < 5000)
-  webSocket.close(may ? code : FAILED, Buffer.from(reasonOf(reason)))
+  const allowed =
+    code === CLOSE.stopping ||
+    code === INTERNAL_ERROR ||
+    code === SERVICE_RESTART ||
+    (code >= 4000 && code < 5000)
+  webSocket.close(allowed ? code : INTERNAL_ERROR, Buffer.from(reasonOf(reason)))
 }
 
-/** Null: nobody can have that key. */
-function calledBy(key: Uint8Array): ReturnType<typeof call> | null {
+/**
+ * Starts the Noise handshake that challenges an agent to prove its key. Returns null if the key is invalid.
+ */
+function challengeKey(key: Uint8Array): ReturnType<typeof call> | null {
   try {
     return call(key, HOLD)
   } catch {

@@ -1,5 +1,5 @@
-// Agents and pages at the replicas of a cluster, with real WebSockets on loopback; what replicas have for
-// each other goes by a function call, and what a test cuts does not arrive.
+// Tests the agent relay across replicas with real WebSockets on loopback. Messages between replicas are
+// function calls, which a test can cut off.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -58,7 +58,7 @@ class Replica {
     return new WebSocket(`ws://127.0.0.1:${port}/relay`, protocol, options)
   }
 
-  /** An agent that says back what it hears, and hangs up on who says "end". */
+  /** Connects an echo agent that ends the call when it receives "end". */
   async agent(secret: Uint8Array, key = publicOf(secret)): Promise<WebSocket> {
     const socket = this.dial(AGENT_PROTOCOL)
     await once(socket, 'open')
@@ -98,13 +98,13 @@ async function cluster(t: TestContext): Promise<readonly [Replica, Replica, Map<
   return [one, other, all]
 }
 
-const said = async (socket: WebSocket): Promise<string> => String((await once(socket, 'message'))[0])
+const nextMessage = async (socket: WebSocket): Promise<string> => String((await once(socket, 'message'))[0])
 const ended = async (socket: WebSocket): Promise<unknown[]> => {
   const [code, reason] = await once(socket, 'close')
   return [code, String(reason)]
 }
 
-test('a page reaches an agent at its own replica and at another one, by its key and by its code', async (t) => {
+test('the web UI reaches an agent on the same or another replica, by key or by pairing code', async (t) => {
   const [one, other] = await cluster(t)
   const secret = newSecret()
   const agent = await one.agent(secret)
@@ -116,28 +116,28 @@ test('a page reaches an agent at its own replica and at another one, by its key 
     [other, Uint8Array.of(TO.plate, ...Buffer.from('K3')), TO.plate],
   ] as const) {
     const page = await replica.page(who)
-    assert.equal(await said(page), String.fromCharCode(kind, 33))
+    assert.equal(await nextMessage(page), String.fromCharCode(kind, 33))
     page.send(Buffer.from('hello'))
-    assert.equal(await said(page), 'hello')
+    assert.equal(await nextMessage(page), 'hello')
     page.send(Buffer.from('end'))
     assert.deepEqual(await ended(page), [RELAY_CLOSE.code, 'late'])
   }
   assert.equal(one.sockets.agentsNow, 1)
 })
 
-test('what an agent gives as its reason reaches the page as a close frame may have it', async (t) => {
+test("sanitizes an agent's close code and truncates its reason for the web UI", async (t) => {
   const [one, other] = await cluster(t)
   const secret = newSecret()
   await one.agent(secret)
   for (const replica of [one, other]) {
     const page = await replica.page(Uint8Array.of(TO.key, ...publicOf(secret)))
-    await said(page)
+    await nextMessage(page)
     page.send(Buffer.from('rant'))
     assert.deepEqual(await ended(page), [1011, 'é'.repeat(61)])
   }
 })
 
-test('an agent whose ticket or key is revoked is let go', async (t) => {
+test('disconnects an agent whose passkey or key is revoked', async (t) => {
   const [one] = await cluster(t)
   const agent = await one.agent(newSecret())
   one.stands = false
@@ -146,28 +146,28 @@ test('an agent whose ticket or key is revoked is let go', async (t) => {
   assert.equal((await ended(agent))[0], CLOSE.unauthorized)
 })
 
-test('whoever is not connected is not there; who has gone ends his pages', async (t) => {
+test('reports an unconnected agent, and ends calls when the agent or its replica disconnects', async (t) => {
   const [one, other] = await cluster(t)
   const secret = newSecret()
   const who = Uint8Array.of(TO.key, ...publicOf(secret))
   assert.equal((await ended(await other.page(who)))[0], RELAY_CLOSE.nobody)
   const agent = await one.agent(secret)
   const page = await other.page(who)
-  await said(page)
+  await nextMessage(page)
   agent.terminate()
   assert.equal((await ended(page))[0], 1012)
-  // The whole replica is gone.
+  // Now the agent's replica becomes unreachable.
   await one.agent(secret)
   const next = await other.page(who)
-  await said(next)
+  await nextMessage(next)
   other.sockets.calls.reached([])
   assert.equal((await ended(next))[0], 1012)
 })
 
-test('nobody holds a place for another one’s key, nor without leave of the cluster', async (t) => {
+test('rejects an agent that cannot prove its key or is not authorized', async (t) => {
   const [one] = await cluster(t)
-  const thief = await one.agent(newSecret(), publicOf(newSecret()))
-  assert.equal(thief.readyState === thief.OPEN, false)
+  const impostor = await one.agent(newSecret(), publicOf(newSecret()))
+  assert.equal(impostor.readyState === impostor.OPEN, false)
   assert.equal(one.sockets.agentsNow, 0)
   one.refusal = 'no ticket'
   const refused = one.dial(AGENT_PROTOCOL)
@@ -175,7 +175,7 @@ test('nobody holds a place for another one’s key, nor without leave of the clu
   assert.equal(one.counts.agentsRefused, 1)
 })
 
-test('pages of other origins, and those who mean nobody or say nothing, are ended', async (t) => {
+test('closes web UI connections that are cross-origin, malformed or idle', async (t) => {
   const [one] = await cluster(t)
   const who = Uint8Array.of(TO.key, ...publicOf(newSecret()))
   assert.equal((await ended(await one.page(who, { origin: 'http://evil.example' })))[0], CLOSE.unauthorized)

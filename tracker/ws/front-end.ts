@@ -1,5 +1,6 @@
-// The WebSocket front end's shell: sockets, the port to the replica thread, outcomes and timers around the
-// tracker of browsers. Refuses: to listen; the HTTP front end has the port, and hands over who wants this.
+// The WebSocket front end. It connects the WebTorrent tracker and the agent relay to their sockets, to the
+// replica thread, and to commit outcomes and timers. It does not listen itself: the HTTP front end owns the
+// port and hands over upgraded connections.
 
 import type { Duplex } from 'node:stream'
 import type { MessagePort } from 'node:worker_threads'
@@ -15,40 +16,47 @@ import { isCall } from './agent-calls.ts'
 import { AgentGate, type RelayedAgents } from './agent-gate.ts'
 import { AgentSockets } from './agent-sockets.ts'
 import { webCounts } from './counters.ts'
-import { Roll } from './roll.ts'
+import { BrowserRegistry } from './roll.ts'
 import { type Handshake, type Share, WebSockets } from './server.ts'
 import { WebTracker } from './tracker.ts'
 
-/** Between looks at what waits, milliseconds. */
+/** Intervals for checking waiting requests and for refreshing connected peers, in milliseconds. */
 const SWEEP_MS = 50
-const TEND_MS = 1000
-/** Of the changes that floods begin with, for browsers: one costs as much as eight others. */
+const REFRESH_MS = 1000
+/**
+ * Fraction of the flood threshold that applies to WebSocket changes, each of which costs as much as eight
+ * others.
+ */
 const JOINS_SHARE = 1 / 8
 
 export type WebOptions = {
   readonly store: StoreBuffers
   readonly control: SharedArrayBuffer
   readonly producer: ProducerBuffers
-  /** The other end is the replica thread's. */
+  /** Message port to the replica thread, for relaying to other members. */
   readonly relays: MessagePort
   readonly parkForMs: number
-  /** Messages that may wait for a leader at once. */
+  /** Maximum number of messages that wait for a leader. */
   readonly maxWaiting: number
-  /** Whose agents may dial out to this replica, to be reached through it. */
+  /** Which agents may connect to this replica for relaying. */
   readonly relayAgents: RelayedAgents
-  /** Changes a second of all front ends from which on the heaviest are held to a share; 0, unsaid: never. */
+  /**
+   * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
+   */
   readonly floodThreshold?: number
 }
 
 export type WebFrontEnd = {
-  /** A client of HTTP wants a WebSocket. `rest`: what was read behind its request. */
+  /**
+   * Takes over an HTTP connection that requests a WebSocket. `rest` holds the bytes read after the request.
+   */
   take(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void
   counters(): Record<string, number>
-  /** Tells all clients, and the cluster that they are gone. */
+  /** Closes all clients and removes their peers from the cluster. */
   stop(): Promise<void>
 }
 
-/** Resolves when the replica has said who it is. */
+/** Starts the front end once the replica thread has sent its member ID and incarnation. */
 export async function startWebFrontEnd(options: WebOptions): Promise<WebFrontEnd> {
   const { relays } = options
   const self = await new Promise<Extract<FromMembers, { kind: 'self' }>>((resolve) => {
@@ -59,7 +67,7 @@ export async function startWebFrontEnd(options: WebOptions): Promise<WebFrontEnd
 
 class FrontEnd implements WebFrontEnd {
   private readonly counts = webCounts()
-  private readonly roll = new Roll()
+  private readonly roll = new BrowserRegistry()
   private readonly control: Control
   private readonly tracker: WebTracker
   private readonly sockets: WebSockets
@@ -68,7 +76,7 @@ class FrontEnd implements WebFrontEnd {
   private readonly relays: MessagePort
   private readonly parkForMs: number
   private readonly sweeper: Sweeper
-  private readonly tending: NodeJS.Timeout
+  private readonly refreshTimer: NodeJS.Timeout
   private working = false
 
   constructor(options: WebOptions, self: { readonly id: number; readonly incarnation: number }) {
@@ -80,7 +88,7 @@ class FrontEnd implements WebFrontEnd {
     this.tracker = new WebTracker({
       ...{ ...options, self, counts, roll, control: this.control },
       store: new Store(options.store),
-      // Anybody may announce the info_hash by which replicas know calls of pages.
+      // A client could announce the info_hash that marks agent relay messages, so never forward that one.
       relay: (to, body) => {
         if (!isCall(body)) relays.postMessage({ to, body } satisfies ToMember)
       },
@@ -104,25 +112,26 @@ class FrontEnd implements WebFrontEnd {
       standing: () => this.gate.standing(),
       relay: (to, body) => relays.postMessage({ to, body } satisfies ToMember),
     })
-    relays.on('message', (told: FromMembers) => {
-      if (told.kind === 'reach') {
-        this.tracker.reached(told.members)
-        this.agents.calls.reached(told.members)
-      } else if (told.kind === 'relay' && isCall(told.body)) this.agents.calls.relayed(told.from, told.body)
-      else if (told.kind === 'relay') this.tracker.relayed(told.body)
+    relays.on('message', (message: FromMembers) => {
+      if (message.kind === 'reach') {
+        this.tracker.reached(message.members)
+        this.agents.calls.reached(message.members)
+      } else if (message.kind === 'relay' && isCall(message.body))
+        this.agents.calls.relayed(message.from, message.body)
+      else if (message.kind === 'relay') this.tracker.relayed(message.body)
     })
     this.sweeper = new Sweeper(SWEEP_MS, () => this.sweep())
-    this.tending = setInterval(() => {
+    this.refreshTimer = setInterval(() => {
       this.tracker.tend(monotonicMs())
       this.worked()
-    }, TEND_MS)
+    }, REFRESH_MS)
   }
 
   readonly take: WebFrontEnd['take'] = (socket, handshake, rest, share) => {
     const { sockets, agents } = this
     this.sweeper.wake()
-    const taker = handshake.path.endsWith(RELAY_PATH) ? agents : sockets
-    taker.take(socket, handshake, rest, share)
+    const handler = handshake.path.endsWith(RELAY_PATH) ? agents : sockets
+    handler.take(socket, handshake, rest, share)
   }
 
   private sweep(): boolean {
@@ -134,7 +143,7 @@ class FrontEnd implements WebFrontEnd {
     return this.sockets.size + this.agents.size + this.roll.size + this.tracker.pending.size > 0
   }
 
-  /** The changes of one turn of the event loop are published together. */
+  /** Schedules publishing, so that the changes of one event loop iteration form one batch. */
   private worked(): void {
     if (this.working || !this.tracker.pending.unpublished) return
     this.working = true
@@ -167,7 +176,8 @@ class FrontEnd implements WebFrontEnd {
 
   async stop(): Promise<void> {
     const nowMs = monotonicMs()
-    // Without a leader nobody would hear that they are gone: the others find out by silence.
+    // Without a leader the departure cannot be committed, so do not wait. The other members will time this
+    // one out.
     const until = this.control.mayAnswer(nowMs) ? nowMs + this.parkForMs : nowMs
     this.tracker.stop(nowMs)
     this.agents.stop('this replica stops; others go on')
@@ -176,7 +186,7 @@ class FrontEnd implements WebFrontEnd {
     while (this.tracker.pending.size > 0 && monotonicMs() < until)
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
     this.sweeper.stop()
-    clearInterval(this.tending)
+    clearInterval(this.refreshTimer)
     this.agents.end()
     this.relays.close()
   }

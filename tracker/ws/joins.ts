@@ -1,28 +1,28 @@
-// How many browsers may come from one address: all, while there is enough for everybody. Refuses: to hold
-// back who leaves.
+// Per-address rate limiting for the changes of WebSocket peers. It takes effect only under overload, and
+// callers do not apply it to leaves.
 
 import { type Budget, budgetOf } from '../budget/budget.ts'
 import { WORD_HASH } from '../swarm/change.ts'
-import { peersAnAddress } from '../swarm/room.ts'
+import { maxPeersPerAddress } from '../swarm/room.ts'
 import type { Store } from '../swarm/store.ts'
 import type { Client } from './roll.ts'
 
-export class Joins {
+export class JoinLimiter {
   private readonly store: Store
   private readonly budget: Budget | null
 
-  /** `perSecond`: of all clients, from which on the heaviest are held to a share; 0: never. */
+  /** `perSecond` is the total rate above which the busiest senders are limited. 0 disables rate limiting. */
   constructor(store: Store, perSecond: number, seed: number) {
     this.store = store
     this.budget = budgetOf(perSecond, seed)
   }
 
-  /** Now and then: is there room for all? */
+  /** Updates the per-address peer limit from the table's fill level. Call periodically. */
   refresh(): void {
-    if (this.budget !== null) this.budget.ownedMost = peersAnAddress(this.store)
+    if (this.budget !== null) this.budget.ownedMost = maxPeersPerAddress(this.store)
   }
 
-  /** May the client make the change at record[0..]? `waiting`: changes that are not committed yet. */
+  /** True if the client may make the change in `record`. `waiting` is the number of uncommitted changes. */
   allows({ from: { v6, words } }: Client, record: Int32Array, waiting: number, nowMs: number): boolean {
     this.budget?.look(nowMs, waiting)
     return this.budget?.grants(words[0]!, words[1]!, v6, record[WORD_HASH + 1]!, 1) !== false

@@ -1,10 +1,10 @@
-// WebRTC offers and answers that wait here, for a leader or for their announce to be stored. Refuses: more of
-// them together than there is room for.
+// Bounds the total size of the WebRTC offers and answers that wait for a leader or for their announce to be
+// committed.
 
 import type { Offer, WebRequest } from '@skep/wire/web-tracker.ts'
 
-/** Characters. */
-const WAITING_MOST = 32 * 1024 * 1024
+/** Maximum total length of waiting SDP text, in characters. */
+const MAX_WAITING_CHARACTERS = 32 * 1024 * 1024
 
 export const NO_OFFERS: readonly Offer[] = []
 
@@ -16,10 +16,10 @@ const lengthOf = (offers: readonly Offer[]): number => offers.reduce((sum, { sdp
 export class WaitingOffers {
   private characters = 0
 
-  /** False: there is no room for these. */
+  /** Reserves space for the offers. Returns false if they do not fit. */
   add(offers: readonly Offer[]): boolean {
     const more = lengthOf(offers)
-    if (this.characters + more > WAITING_MOST) return false
+    if (this.characters + more > MAX_WAITING_CHARACTERS) return false
     this.characters += more
     return true
   }

@@ -1,68 +1,69 @@
-// The browsers that have a socket here, by torrent and peer_id. Peer IDs are known to every member of a
-// swarm, so nobody can be silenced by who takes another's name: the first connection of a name stays whatever
-// comes after it, the one that announced last hears offers, and all of them hear answers. Refuses: more than
-// its limits; to know what the swarm table has.
+// Registry of the WebSocket peers connected to this replica, by torrent and peer_id. Every member of a swarm
+// knows the others' peer IDs, so it must resist impersonation. The first connection of a peer is never
+// evicted, the one that announced last receives offers, and all of them receive answers.
 
-import type { Shown } from '../credentials/shown.ts'
+import type { PresentedCredential } from '../credentials/shown.ts'
 
-/** Browsers here, at the most; each takes some 300 bytes. */
-const BROWSERS_MOST = 262_144
-/** Torrents of one connection. */
-const TORRENTS_MOST = 1024
-/** Connections that speak for one browser. */
-const CLIENTS_MOST = 4
-/** Others that a browser is remembered to hear from. */
-const HEARD_MOST = 32
-/** For so long: clients give an offer up after 50 s. Milliseconds. */
-const HEARD_MS = 50_000
+/** Maximum number of peers per replica. Each takes about 300 bytes. */
+const MAX_BROWSERS = 262_144
+/** Maximum number of torrents per connection. */
+const MAX_TORRENTS_PER_CLIENT = 1024
+/** Maximum number of connections per peer. */
+const MAX_CLIENTS_PER_BROWSER = 4
+/** Maximum number of recent signaling partners remembered per peer. */
+const MAX_RECENT_PARTNERS = 32
+/** How long a signaling partner is remembered, in milliseconds. Clients abandon an offer after 50 s. */
+const PARTNER_TTL_MS = 50_000
 
-/** An address: raw words in the network's order, of IPv4 one. */
+/** A client address as words in network order. IPv4 uses one word. */
 export type Origin = { readonly v6: boolean; readonly words: Int32Array }
 
-/** One WebSocket. */
+/** One WebSocket connection. */
 export interface Client {
   readonly from: Origin
   readonly gone: boolean
-  /** The ticket that it was opened with, if there was one. */
-  readonly shown: Shown
+  /** The passkey from the connection's URL, if any. */
+  readonly shown: PresentedCredential
   readonly browsers: Set<Browser>
-  /** False: dropped, since it does not read. */
+  /** Sends a message. Returns false if it was dropped because the client is not reading. */
   send(text: string): boolean
 }
 
-/** What a browser last said of itself. */
-export type Said = {
+/** The state from a peer's most recent announce. */
+export type AnnouncedState = {
   readonly seeder: boolean
   readonly downloadedBytes: number
   readonly uploadedBytes: number
 }
 
 export type Browser = {
-  /** 40 characters: info_hash, then peer_id. */
+  /** The info_hash followed by the peer_id: 40 characters. */
   readonly key: string
-  /** In the order in which they came. */
+  /** The peer's connections, oldest first. */
   clients: Client[]
-  /** That announced last. */
+  /** The connection that announced last. */
   speaker: Client
-  said: Said
-  /** Whose offers and answers it got lately, by peer_id, the newest last. */
+  said: AnnouncedState
+  /** The peer_ids from which it recently received an offer or answer, newest last. */
   heard: { readonly from: string; readonly atMs: number }[]
 }
 
-/** It gets an offer or an answer of `from`. */
-export function hears(browser: Browser, from: string, nowMs: number): void {
-  browser.heard = browser.heard.slice(1 - HEARD_MOST).filter(({ atMs }) => nowMs - atMs < HEARD_MS)
+/** Records that the peer received an offer or answer from `from`. */
+export function noteSignalFrom(browser: Browser, from: string, nowMs: number): void {
+  browser.heard = browser.heard
+    .slice(1 - MAX_RECENT_PARTNERS)
+    .filter(({ atMs }) => nowMs - atMs < PARTNER_TTL_MS)
   browser.heard.push({ from, atMs: nowMs })
 }
 
 /**
- * Are the two about to connect? Clients to whom offers go both ways take each a different one for a
- * duplicate, and end up with none.
+ * True if the peer recently received signaling from `from`, so the two are about to connect. If offers
+ * crossed, each client would discard a different connection as a duplicate and both would be lost.
  */
-export const isHearing = (browser: Browser, from: string, nowMs: number): boolean =>
-  browser.heard.some((one) => one.from === from && nowMs - one.atMs < HEARD_MS)
+export const hasRecentSignalFrom = (browser: Browser, from: string, nowMs: number): boolean =>
+  browser.heard.some((one) => one.from === from && nowMs - one.atMs < PARTNER_TTL_MS)
 
-export class Roll {
+export class BrowserRegistry {
   private readonly all = new Map<string, Browser>()
   private round: Iterator<Browser> = this.all.values()
 
@@ -74,17 +75,17 @@ export class Roll {
     return this.all.get(key)
   }
 
-  /** False: as many as may be are there. */
-  enter(key: string, client: Client, { seeder, downloadedBytes, uploadedBytes }: Said): boolean {
+  /** Registers or updates a peer for a connection. Returns false if a limit is reached. */
+  enter(key: string, client: Client, { seeder, downloadedBytes, uploadedBytes }: AnnouncedState): boolean {
     const said = { seeder, downloadedBytes, uploadedBytes }
     let browser = this.all.get(key)
     if (browser?.speaker === client) {
       browser.said = said
       return true
     }
-    if (client.browsers.size >= TORRENTS_MOST) return false
+    if (client.browsers.size >= MAX_TORRENTS_PER_CLIENT) return false
     if (browser === undefined) {
-      if (this.all.size >= BROWSERS_MOST) return false
+      if (this.all.size >= MAX_BROWSERS) return false
       browser = { key, clients: [], speaker: client, said, heard: [] }
       this.all.set(key, browser)
     }
@@ -93,11 +94,14 @@ export class Roll {
     if (client.browsers.has(browser)) return true
     browser.clients.push(client)
     client.browsers.add(browser)
-    if (browser.clients.length > CLIENTS_MOST) browser.clients.splice(1, 1)[0]!.browsers.delete(browser)
+    if (browser.clients.length > MAX_CLIENTS_PER_BROWSER)
+      browser.clients.splice(1, 1)[0]!.browsers.delete(browser)
     return true
   }
 
-  /** True: nobody speaks for this browser any more. */
+  /**
+   * Removes a connection from a peer. Returns true if it was the last one, in which case the peer is removed.
+   */
   leave(browser: Browser, client: Client): boolean {
     client.browsers.delete(browser)
     browser.clients = browser.clients.filter((each) => each !== client)
@@ -109,13 +113,13 @@ export class Roll {
     return this.all.delete(browser.key)
   }
 
-  /** The torrent is not served any more. */
+  /** Removes a peer with all its connections, for example when its torrent is denied. */
   drop(browser: Browser): void {
     for (const client of browser.clients) client.browsers.delete(browser)
     this.all.delete(browser.key)
   }
 
-  /** The next `count` of an endless round; fewer where the round begins anew. */
+  /** Yields the next `count` peers in round-robin order, or fewer at the end of a round. */
   *next(count: number): Generator<Browser> {
     for (let i = 0; i < count; i++) {
       const { value, done } = this.round.next()

@@ -1,4 +1,4 @@
-// WebSockets with real clients on loopback, under a clock of the test's own.
+// Tests the WebSocket server with real clients on loopback and a manual clock.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -10,7 +10,7 @@ import { webCounts } from './counters.ts'
 import type { Client } from './roll.ts'
 import { WebSockets } from './server.ts'
 
-const NOTHING = { seeder: false, downloadedBytes: 0, uploadedBytes: 0 }
+const EMPTY_STATE = { seeder: false, downloadedBytes: 0, uploadedBytes: 0 }
 
 class World {
   nowMs = 0
@@ -18,9 +18,9 @@ class World {
   readonly heard: string[] = []
   readonly clients: Client[] = []
   gone = 0
-  /** Messages that may be heard in this turn. */
+  /** Number of messages that may still be processed in this iteration. */
   left = Number.POSITIVE_INFINITY
-  private turners: { turn(): void }[] = []
+  private tasks: { turn(): void }[] = []
   readonly sockets = new WebSockets({
     counts: this.counts,
     messageMostBytes: 1024,
@@ -40,7 +40,7 @@ class World {
         from: { v6: false, words: new Int32Array(4) },
         room: () => this.left > 0,
         use: () => this.left--,
-        later: (turner) => this.turners.push(turner),
+        later: (task) => this.tasks.push(task),
       })
     })
     await once(this.server.listen(0, '127.0.0.1'), 'listening')
@@ -51,7 +51,7 @@ class World {
     })
   }
 
-  /** A client that has said something. */
+  /** Connects a client and waits until its first message has been processed. */
   async client(options: object = {}): Promise<WebSocket> {
     const { port } = this.server.address() as AddressInfo
     const socket = new WebSocket(`ws://127.0.0.1:${port}/announce`, options)
@@ -62,23 +62,23 @@ class World {
     return socket
   }
 
-  /** The next turn begins, in which so many messages may be heard. */
+  /** Starts the next iteration with a budget of `left` messages. */
   turn(left: number): void {
     this.left = left
-    for (const turner of this.turners.splice(0)) turner.turn()
+    for (const task of this.tasks.splice(0)) task.turn()
   }
 
-  /** Each second of the clock is a sweep. */
+  /** Advances the clock, with one sweep per second. */
   pass(seconds: number): void {
     for (let i = 0; i < seconds; i++) this.sockets.sweep((this.nowMs += 1000))
   }
 
-  async until(seen: () => boolean): Promise<void> {
-    while (!seen()) await new Promise((done) => setImmediate(done))
+  async until(condition: () => boolean): Promise<void> {
+    while (!condition()) await new Promise((done) => setImmediate(done))
   }
 }
 
-test('text and bytes are heard alike; a message that is too long ends the connection with 1009', async (t) => {
+test('accepts text and binary messages, and closes with 1009 on an oversized one', async (t) => {
   const w = new World()
   await w.open(t)
   const socket = await w.client()
@@ -89,16 +89,16 @@ test('text and bytes are heard alike; a message that is too long ends the connec
   assert.deepEqual([code, w.heard, w.counts.closedFaulty], [1009, ['hello', 'é'], 1])
 })
 
-test('whoever answers pings stays; who does not, and who wants nothing, is ended', async (t) => {
+test('keeps clients that respond to pings, and closes unresponsive ones and those without torrents', async (t) => {
   const w = new World()
   await w.open(t)
   const [alive, dead] = [await w.client(), await w.client({ autoPong: false })]
   for (const client of w.clients)
-    client.browsers.add({ key: '', clients: [], speaker: client, said: NOTHING, heard: [] })
+    client.browsers.add({ key: '', clients: [], speaker: client, said: EMPTY_STATE, heard: [] })
   const pinged = once(alive, 'ping')
   w.pass(31)
   await pinged
-  // Its pong is there before this.
+  // The pong arrives before this message.
   alive.send('still here')
   await w.until(() => w.heard.includes('still here'))
   w.pass(31)
@@ -111,14 +111,14 @@ test('whoever answers pings stays; who does not, and who wants nothing, is ended
   dead.terminate()
 })
 
-test('a client that does not read is not sent more, and is ended after a while', async (t) => {
+test('stops sending to a client that does not read, and closes it after a timeout', async (t) => {
   const w = new World()
   await w.open(t)
   const socket = await w.client()
   socket.pause()
   const client = w.clients[0]!
   let sent = 0
-  // The kernel takes some megabytes on loopback before anything waits here.
+  // On loopback the kernel buffers several megabytes before any backpressure.
   while (client.send('x'.repeat(65_536))) {
     if (++sent % 16 === 0) await new Promise((done) => setImmediate(done))
     assert(sent < 1000, 'it is never enough')
@@ -129,28 +129,28 @@ test('a client that does not read is not sent more, and is ended after a while',
   socket.terminate()
 })
 
-test('who says much at once waits, and loses nothing', async (t) => {
+test('throttles a burst of messages without losing any', async (t) => {
   const w = new World()
   await w.open(t)
   const socket = await w.client()
   for (let i = 0; i < 5000; i++) socket.send(`${i}`.padStart(200))
-  let [before, mostInTurn] = [w.heard.length, 0]
+  let [before, maxPerIteration] = [w.heard.length, 0]
   while (w.heard.length < 5001) {
     const { paused } = w.counts
     await w.until(() => {
-      mostInTurn = Math.max(mostInTurn, w.heard.length - before)
+      maxPerIteration = Math.max(maxPerIteration, w.heard.length - before)
       before = w.heard.length
       return w.counts.paused > paused || before === 5001
     })
     w.sockets.sweep(0)
   }
-  assert.equal(mostInTurn, 1)
+  assert.equal(maxPerIteration, 1)
   assert.equal(Number(w.heard.at(-1)), 4999)
   assert(w.counts.paused > 0)
   socket.terminate()
 })
 
-test('messages wait for their turn: others of the port have theirs, whatever one says', async (t) => {
+test("defers messages beyond the iteration's work budget and keeps their order", async (t) => {
   const w = new World()
   await w.open(t)
   const socket = await w.client()
@@ -168,7 +168,7 @@ test('messages wait for their turn: others of the port have theirs, whatever one
   socket.terminate()
 })
 
-test('a stop tells everybody why', async (t) => {
+test('closes all clients with 1001 and the reason on shutdown', async (t) => {
   const w = new World()
   await w.open(t)
   const socket = await w.client()

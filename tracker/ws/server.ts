@@ -1,74 +1,81 @@
-// WebSockets (RFC 6455): the handshake on sockets that the HTTP front end hands over, and each client's
-// connection with its bounds: how much it may say at once, how much may wait for it to read, how long it
-// may be silent. A message waits for its client's turn, as others of the port have theirs. Refuses: to know
-// what a message says; compression, which costs each client a window of memory.
+// WebSocket server (RFC 6455) for the sockets that the HTTP front end hands over. It completes the handshake
+// and enforces per-client limits on message rate, unread output and idle time. Messages share the port's
+// per-iteration work budget with other requests. Compression is disabled, because it costs a window of memory
+// per client.
 
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
-import { Shown } from '../credentials/shown.ts'
+import { PresentedCredential } from '../credentials/shown.ts'
 import type { WebCounts } from './counters.ts'
 import type { Browser, Client, Origin } from './roll.ts'
 
-/** Bytes that may wait for one client to read; what comes for it meanwhile is dropped. */
-const UNREAD_BYTES = 128 * 1024
-/** For all of them together. */
-const UNREAD_ALL_BYTES = 64 * 1024 * 1024
-/** A client that reads nothing for so long is ended, milliseconds. */
+/** Maximum number of unread bytes per client. Further messages to it are dropped. */
+const MAX_UNREAD_BYTES = 128 * 1024
+/** Maximum number of unread bytes over all clients. */
+const MAX_TOTAL_UNREAD_BYTES = 64 * 1024 * 1024
+/** A client that reads nothing for this long is disconnected, in milliseconds. */
 const UNREAD_MS = 30_000
-/** Between pings; one that is not answered until the next ends the connection. Milliseconds. */
+/**
+ * Interval between pings, in milliseconds. A client that has not responded by the next one is disconnected.
+ */
 const PING_MS = 30_000
-/** So long may a client be here for no torrent, milliseconds. */
+/** Idle timeout for a client without torrents, in milliseconds. */
 const IDLE_MS = 60_000
-/** Messages of one client between two sweeps; then it is not read until the next. */
-const MESSAGES_MOST = 64
-/** Bytes of messages that wait for their clients' turns, of all together: who says more then is ended. */
-const HELD_MOST_BYTES = 64 * 1024 * 1024
-/** What a short one takes beside them. */
-const MESSAGE_BYTES = 128
-/** At a stop, how long clients may take to close their side, milliseconds. */
+/** Maximum number of messages per client between two sweeps. Reading then pauses until the next sweep. */
+const MAX_MESSAGES_PER_SWEEP = 64
+/**
+ * Maximum number of bytes of unprocessed messages over all clients. A client that exceeds it is disconnected.
+ */
+const MAX_QUEUED_BYTES = 64 * 1024 * 1024
+/** Estimated memory overhead per queued message, in bytes. */
+const MESSAGE_OVERHEAD_BYTES = 128
+/** How long clients have to close their side at shutdown, in milliseconds. */
 const CLOSE_MS = 1000
-/** RFC 6455, 7.4.1: the endpoint is going away. */
+/** Close code 1001, Going Away (RFC 6455, section 7.4.1). */
 const GOING_AWAY = 1001
 
 export type Handshake = {
   readonly method: string
   readonly path: string
   readonly query: string
-  /** Null: none. */
+  /** The passkey from the URL, or null if there is none. */
   readonly ticket: string | null
-  /** Names in small letters. */
+  /** Header fields, with lowercase names. */
   readonly fields: readonly (readonly [string, string])[]
 }
 
-/** What the clients of an address may have of the event loop. */
+/** The work budget of a client address per event loop iteration. */
 export type Share = {
   readonly from: Origin
-  /** Is any of it left in this turn? */
+  /** True if some budget is left in this iteration. */
   room(): boolean
-  /** Bytes of a message, and of what was said to it. */
-  use(asked: number, answered: number): void
-  /** `turn` is to be called in the next turn. */
-  later(turner: { turn(): void }): void
+  /** Charges the size of a message and of the responses to it. */
+  use(requestBytes: number, responseBytes: number): void
+  /** Schedules a call of `turn` in the next iteration. */
+  later(task: { turn(): void }): void
 }
 
 export type WebSocketsOptions = {
   readonly counts: WebCounts
-  /** Longest message, bytes. */
+  /** Maximum message size in bytes. */
   readonly messageMostBytes: number
   readonly now: () => number
   readonly message: (client: Client, text: string, nowMs: number) => void
   readonly closed: (client: Client) => void
 }
 
-/** Of all clients together, bytes: what they have not taken, and messages that wait for their turn. */
-type Held = { unread: number; unheard: number }
+/**
+ * Bytes buffered over all clients. `unread` is output that they have not read, and `unheard` is input that
+ * has not been processed.
+ */
+type BufferTotals = { unread: number; unheard: number }
 
 export class WebSockets {
   private readonly o: WebSocketsOptions
   private readonly server: WebSocketServer
-  private readonly clients = new Set<Connected>()
-  private readonly held: Held = { unread: 0, unheard: 0 }
+  private readonly clients = new Set<WebSocketClient>()
+  private readonly held: BufferTotals = { unread: 0, unheard: 0 }
   private stopping = false
 
   constructor(options: WebSocketsOptions) {
@@ -77,12 +84,11 @@ export class WebSockets {
       noServer: true,
       clientTracking: false,
       perMessageDeflate: false,
-      // One message of a client in a turn of the event loop, whatever else it has sent: what is not looked at
-      // yet stays as it came.
+      // Emit at most one message per client and event loop iteration. The rest stays unparsed in the buffer.
       allowSynchronousEvents: false,
       maxPayload: options.messageMostBytes,
     })
-    // A handshake that is none is answered 400 by the library.
+    // Drop the connection if the handshake is invalid.
     this.server.on('wsClientError', (_error, socket) => socket.destroy())
   }
 
@@ -90,7 +96,7 @@ export class WebSockets {
     return this.clients.size
   }
 
-  /** `rest`: what was read behind the request. */
+  /** Completes the WebSocket handshake. `rest` holds the bytes read after the request. */
   take(socket: Duplex, { method, path, ticket, fields }: Handshake, rest: Buffer, share: Share): void {
     const headers: Record<string, string> = {}
     for (const [name, value] of fields)
@@ -104,9 +110,9 @@ export class WebSockets {
   private opened(webSocket: WebSocket, ticket: string | null, share: Share): void {
     const { counts, now } = this.o
     counts.sockets++
-    const client = new Connected(webSocket, this.o, share, this.held, now())
+    const client = new WebSocketClient(webSocket, this.o, share, this.held, now())
     if (ticket !== null) {
-      client.shown = new Shown()
+      client.shown = new PresentedCredential()
       client.shown.ticketIn(ticket, 0, ticket.length)
     }
     this.clients.add(client)
@@ -115,16 +121,19 @@ export class WebSockets {
       client.ended()
       this.o.closed(client)
     })
-    // It was handed over paused.
+    // The socket was paused when it was handed over.
     webSocket.resume()
   }
 
-  /** Several times a second. */
+  /** Sends pings, enforces timeouts and resets the message rate limits. Call several times per second. */
   sweep(nowMs: number): void {
     for (const client of this.clients) client.sweep(nowMs)
   }
 
-  /** Tells everybody that this replica goes, and why; resolves when they have gone. */
+  /**
+   * Closes all clients with Going Away and the reason. Resolves when they have closed or the grace period is
+   * over.
+   */
   async stop(reason: string): Promise<void> {
     this.stopping = true
     for (const client of this.clients) client.close(GOING_AWAY, reason)
@@ -134,80 +143,89 @@ export class WebSockets {
   }
 }
 
-/** Most have no ticket. */
-const NOTHING_SHOWN = new Shown()
+/** The credential shared by all clients without a passkey. */
+const NO_PASSKEY = new PresentedCredential()
 
-class Connected implements Client {
+class WebSocketClient implements Client {
   gone = false
-  shown = NOTHING_SHOWN
+  shown = NO_PASSKEY
   readonly browsers = new Set<Browser>()
   private readonly webSocket: WebSocket
   private readonly o: WebSocketsOptions
   readonly from: Origin
   private readonly share: Share
-  private readonly all: Held
-  /** Messages that wait for its turn. */
+  private readonly all: BufferTotals
+  /** Messages that wait for the client's time slice. */
   private held: Buffer[] = []
-  /** Bytes that it has not taken yet, and since when. */
+  /** Bytes that the client has not read yet, and the time of its last progress. */
   private unread = 0
   private unreadMs = 0
-  private heardMs: number
+  private receivedMs: number
   private pingedMs: number
   private messages = 0
-  /** Bytes that it was sent, ever. */
-  private told = 0
+  /** Total number of bytes sent to the client. */
+  private sentBytes = 0
   private paused = false
   private ending = false
 
-  constructor(webSocket: WebSocket, options: WebSocketsOptions, share: Share, all: Held, nowMs: number) {
+  constructor(
+    webSocket: WebSocket,
+    options: WebSocketsOptions,
+    share: Share,
+    all: BufferTotals,
+    nowMs: number,
+  ) {
     this.webSocket = webSocket
     this.o = options
     this.from = share.from
     this.share = share
     this.all = all
-    this.heardMs = this.pingedMs = nowMs
-    webSocket.on('message', (data: RawData) => this.hear(data))
+    this.receivedMs = this.pingedMs = nowMs
+    webSocket.on('message', (data: RawData) => this.onMessage(data))
     webSocket.on('pong', () => {
-      this.heardMs = options.now()
+      this.receivedMs = options.now()
     })
     webSocket.on('error', () => {
       options.counts.closedFaulty++
     })
   }
 
-  private hear(data: RawData): void {
+  private onMessage(data: RawData): void {
     if (this.ending) return
-    this.heardMs = this.o.now()
+    this.receivedMs = this.o.now()
     this.messages++
     this.held.push(data as Buffer)
     this.all.unheard += sizeOf(data as Buffer)
     if (this.held.length === 1) this.turn()
-    else if (this.all.unheard > HELD_MOST_BYTES) {
+    else if (this.all.unheard > MAX_QUEUED_BYTES) {
       this.o.counts.closedFaulty++
       this.end()
     }
   }
 
-  /** Its turn has come: hears as much as it may now. Text and binary alike: some send their text as bytes. */
+  /**
+   * Processes as many queued messages as the budget allows. Binary messages are treated as text, because some
+   * clients send text that way.
+   */
   turn(): void {
     const { held, share, o } = this
-    let heard = 0
-    while (heard < held.length && !this.gone && share.room()) {
-      const data = held[heard++]!
+    let processed = 0
+    while (processed < held.length && !this.gone && share.room()) {
+      const data = held[processed++]!
       this.all.unheard -= sizeOf(data)
       const text = data.toString('utf8')
-      const before = this.told
+      const before = this.sentBytes
       o.message(this, text, o.now())
-      share.use(text.length, this.told - before)
+      share.use(text.length, this.sentBytes - before)
     }
-    this.held = held.slice(heard)
+    this.held = held.slice(processed)
     if (this.held.length > 0) share.later(this)
-    this.listen()
+    this.updateFlow()
   }
 
-  /** Reads on, unless it has had its share. */
-  private listen(): void {
-    const pause = this.messages >= MESSAGES_MOST || this.held.length > 0
+  /** Pauses or resumes reading, depending on whether the client has used up its share. */
+  private updateFlow(): void {
+    const pause = this.messages >= MAX_MESSAGES_PER_SWEEP || this.held.length > 0
     if (pause === this.paused) return
     this.paused = pause
     if (pause) {
@@ -217,16 +235,16 @@ class Connected implements Client {
   }
 
   send(text: string): boolean {
-    if (this.gone || this.ending || this.unread > UNREAD_BYTES) return false
-    if (this.unread > 0 && this.all.unread > UNREAD_ALL_BYTES) {
-      this.unreadFor()
+    if (this.gone || this.ending || this.unread > MAX_UNREAD_BYTES) return false
+    if (this.unread > 0 && this.all.unread > MAX_TOTAL_UNREAD_BYTES) {
+      this.closeUnread()
       return false
     }
     const bytes = text.length
     if (this.unread === 0) this.unreadMs = this.o.now()
     this.unread += bytes
     this.all.unread += bytes
-    this.told += bytes
+    this.sentBytes += bytes
     this.webSocket.send(text, () => {
       if (this.gone) return
       this.unread -= bytes
@@ -239,14 +257,14 @@ class Connected implements Client {
   sweep(nowMs: number): void {
     if (this.ending) return
     this.messages = 0
-    this.listen()
+    this.updateFlow()
     const { counts } = this.o
-    if (this.unread > 0 && nowMs - this.unreadMs > UNREAD_MS) this.unreadFor()
-    else if (this.browsers.size === 0 && nowMs - this.heardMs > IDLE_MS) {
+    if (this.unread > 0 && nowMs - this.unreadMs > UNREAD_MS) this.closeUnread()
+    else if (this.browsers.size === 0 && nowMs - this.receivedMs > IDLE_MS) {
       counts.closedSilent++
       this.end()
     } else if (nowMs - this.pingedMs > PING_MS) {
-      if (this.heardMs < this.pingedMs) {
+      if (this.receivedMs < this.pingedMs) {
         counts.closedSilent++
         this.end()
         return
@@ -256,12 +274,12 @@ class Connected implements Client {
     }
   }
 
-  private unreadFor(): void {
+  private closeUnread(): void {
     this.o.counts.closedUnread++
     this.end()
   }
 
-  /** It is closed. */
+  /** Releases the client's buffers after its socket has closed. */
   ended(): void {
     this.gone = true
     this.all.unread -= this.unread
@@ -280,4 +298,4 @@ class Connected implements Client {
   }
 }
 
-const sizeOf = (message: Buffer): number => message.length + MESSAGE_BYTES
+const sizeOf = (message: Buffer): number => message.length + MESSAGE_OVERHEAD_BYTES

@@ -1,15 +1,15 @@
-// Tickets of browsers: one for a WebSocket, in the URL that it was opened with, looked at for each message
-// that comes by it. Refuses: signatures; browsers have no client keys.
+// Passkey checks for WebSocket clients. A connection has one passkey, from its URL, which is checked for
+// every message. Signatures are not supported, because browsers have no client keys.
 
 import { Gate } from '../credentials/gate.ts'
-import { ADMITTED, REFUSALS } from '../credentials/refusals.ts'
-import type { Shown } from '../credentials/shown.ts'
-import { DETAILS, TICKETED, WORD_DETAILS, WORD_TICKET } from '../swarm/change.ts'
-import { TICKETS_OFF } from '../swarm/credentials.ts'
+import { ADMITTED, AUTH_FAILURE_MESSAGES } from '../credentials/refusals.ts'
+import type { PresentedCredential } from '../credentials/shown.ts'
+import { DETAILS, HAS_PASSKEY, WORD_DETAILS, WORD_PASSKEY } from '../swarm/change.ts'
+import { PASSKEYS_OFF } from '../swarm/credentials.ts'
 import type { Store } from '../swarm/store.ts'
-import type { Said } from './roll.ts'
+import type { AnnouncedState } from './roll.ts'
 
-export class WebTickets {
+export class WebPasskeys {
   private readonly gate: Gate
 
   constructor(store: Store) {
@@ -20,30 +20,36 @@ export class WebTickets {
     this.gate.refresh()
   }
 
-  /** What a client is told that may not ask about these torrents, 20 characters each; '': it may. */
-  refusal(shown: Shown, infoHashes: readonly string[]): string {
+  /**
+   * Authenticates a request for these 20-character info_hashes. Returns the failure message, or '' if it is
+   * admitted.
+   */
+  refusal(credential: PresentedCredential, infoHashes: readonly string[]): string {
     const { gate } = this
-    if (gate.mode === TICKETS_OFF) return ''
+    if (gate.mode === PASSKEYS_OFF) return ''
     const words = new Int32Array(infoHashes.length * 5)
     Buffer.from(words.buffer).write(infoHashes.join(''), 'latin1')
-    return REFUSALS[gate.judge(shown, words, 0, infoHashes.length)]!
+    return AUTH_FAILURE_MESSAGES[gate.judge(credential, words, 0, infoHashes.length)]!
   }
 
-  /** The record (change.ts) is of the client that was judged last. */
-  sign(record: Int32Array, peerId: Uint8Array, { downloadedBytes, uploadedBytes }: Said): void {
+  /**
+   * Adds the most recently authenticated passkey, the peer_id and the transfer totals to a change record
+   * (change.ts).
+   */
+  sign(record: Int32Array, peerId: Uint8Array, { downloadedBytes, uploadedBytes }: AnnouncedState): void {
     const { gate } = this
-    if (gate.mode === TICKETS_OFF || gate.number === 0) return
+    if (gate.mode === PASSKEYS_OFF || gate.number === 0) return
     const bytes = Buffer.from(record.buffer, record.byteOffset + WORD_DETAILS * 4)
-    record[0]! |= DETAILS | TICKETED
-    record[WORD_TICKET] = gate.number
+    record[0]! |= DETAILS | HAS_PASSKEY
+    record[WORD_PASSKEY] = gate.number
     bytes.set(peerId)
     bytes.writeBigUInt64BE(BigInt(downloadedBytes), 24)
     bytes.writeBigUInt64BE(BigInt(uploadedBytes), 40)
   }
 
-  /** As `Gate.afterwards`; '': there is nothing to say. */
+  /** Like `Gate.afterwards`, but returns the failure message, or '' if there is none. */
   afterwards(words: Int32Array, at: number, known: boolean): string {
     const { gate } = this
-    return REFUSALS[gate.mode === TICKETS_OFF ? ADMITTED : gate.afterwards(words, at, known)]!
+    return AUTH_FAILURE_MESSAGES[gate.mode === PASSKEYS_OFF ? ADMITTED : gate.afterwards(words, at, known)]!
   }
 }

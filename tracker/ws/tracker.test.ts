@@ -1,39 +1,39 @@
-// What browsers are told, what the table holds of them, and to whom their offers and answers go.
+// Tests the WebTorrent tracker: its responses, the peers in the table, and the routing of offers and answers.
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { Shown } from '../credentials/shown.ts'
-import { ticketText } from '../credentials/ticket.ts'
+import { PresentedCredential } from '../credentials/shown.ts'
+import { encodePasskey } from '../credentials/ticket.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER } from '../http/local.case.ts'
 import { DENY } from '../swarm/access.ts'
 import { PUT } from '../swarm/change.ts'
 import { addEntry, revokeEntry } from '../swarm/credential-entry.ts'
 import { credentialKeys, credentialNamed } from '../swarm/credentials.ts'
 import { accessEntry, BatchWriter, batchEntry } from '../swarm/entry.ts'
-import { LEVEL } from '../swarm/level.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/level.ts'
 import { webRecord } from '../swarm/web-announce.ts'
 import { REFUSED, UNKNOWN } from '../threads/outcome.ts'
 import { WAITING } from '../threads/state.ts'
 import { webCounts } from './counters.ts'
-import { type Browser, type Client, Roll } from './roll.ts'
+import { type Browser, BrowserRegistry, type Client } from './roll.ts'
 import { WebTracker } from './tracker.ts'
 
 const HASH = 'h'.repeat(20)
 const OTHER = 12
-type Said = Record<string, unknown> & { offer?: { sdp: string }; answer?: { sdp: string } }
+type Message = Record<string, unknown> & { offer?: { sdp: string }; answer?: { sdp: string } }
 
-class Ear implements Client {
+class FakeClient implements Client {
   gone = false
   from = { v6: false, words: Int32Array.of(0x01010108, 0, 0, 0) }
-  readonly shown = new Shown()
+  readonly shown = new PresentedCredential()
   reads = true
   readonly browsers = new Set<Browser>()
-  readonly heard: Said[] = []
+  readonly heard: Message[] = []
   send(text: string): boolean {
     if (this.reads) this.heard.push(JSON.parse(text))
     return this.reads
   }
-  take(): Said[] {
+  take(): Message[] {
     return this.heard.splice(0)
   }
 }
@@ -41,7 +41,7 @@ class Ear implements Client {
 class World {
   readonly replica: LocalReplica
   readonly counts = webCounts()
-  readonly roll = new Roll()
+  readonly roll = new BrowserRegistry()
   readonly tracker: WebTracker
   readonly relays: { to: number; body: Uint8Array }[] = []
   nowMs = 1000
@@ -60,8 +60,8 @@ class World {
     })
   }
 
-  /** One announce, and all that comes of it. */
-  say(ear: Ear, peerId: string, more: object = {}, infoHash = HASH): Said[] {
+  /** Sends one announce, commits it and returns the messages that the client received. */
+  say(ear: FakeClient, peerId: string, more: object = {}, infoHash = HASH): Message[] {
     const said = {
       action: 'announce',
       info_hash: infoHash,
@@ -80,7 +80,7 @@ class World {
     this.tracker.drain()
   }
 
-  /** Cluster time passes, and the front end does what it does meanwhile. */
+  /** Advances cluster time and runs the front end's periodic tasks. */
   pass(seconds: number): void {
     for (let i = 0; i < seconds; i++) {
       this.nowMs += 1000
@@ -91,7 +91,7 @@ class World {
     }
   }
 
-  /** A browser joins at another member. */
+  /** Adds a peer that is connected to another member. */
   elsewhere(peerId: string): void {
     const words = new Int32Array(24)
     webRecord(words, PUT, 0, Buffer.from(peerId.padEnd(20, '-')), Buffer.from(HASH))
@@ -102,9 +102,9 @@ class World {
   }
 
   get counted(): readonly unknown[] {
-    const ear = new Ear()
+    const ear = new FakeClient()
     this.tracker.message(ear, JSON.stringify({ action: 'scrape', info_hash: HASH }), this.nowMs)
-    const { complete, incomplete } = (ear.heard[0]!.files as Record<string, Said>)[HASH]!
+    const { complete, incomplete } = (ear.heard[0]!.files as Record<string, Message>)[HASH]!
     return [complete, incomplete]
   }
 }
@@ -114,9 +114,9 @@ const offers = (...sdps: string[]) => ({
   offers: sdps.map((sdp) => ({ offer: { type: 'offer', sdp }, offer_id: sdp.padEnd(20, '.') })),
 })
 
-test('offers reach one browser each, and answers come back', (t) => {
+test('delivers each offer to one peer and routes answers back', (t) => {
   const w = new World(t)
-  const [ann, bob, cleo] = [new Ear(), new Ear(), new Ear()]
+  const [ann, bob, cleo] = [new FakeClient(), new FakeClient(), new FakeClient()]
   const [joined] = w.say(ann, 'ann', { left: 0, event: 'started' })
   assert.deepEqual([joined!.complete, joined!.incomplete, joined!.interval], [1, 0, 120])
   w.say(bob, 'bob', { event: 'started' })
@@ -134,9 +134,9 @@ test('offers reach one browser each, and answers come back', (t) => {
   assert.deepEqual(w.counted, [1, 2], 'and changes nothing')
 })
 
-test('who has the offer of another browser makes it none: both would take one of the two for a duplicate', (t) => {
+test('does not send an offer to a peer whose own offer was just received', (t) => {
   const w = new World(t)
-  const [ann, bob] = [new Ear(), new Ear()]
+  const [ann, bob] = [new FakeClient(), new FakeClient()]
   w.say(ann, 'ann')
   w.say(bob, 'bob', offers('1'))
   assert.equal(ann.take().length, 1)
@@ -147,9 +147,9 @@ test('who has the offer of another browser makes it none: both would take one of
   assert.equal(bob.take().length, 1, 'it came to nothing: another one may')
 })
 
-test('who stops, and whose socket closes, is gone for everybody', (t) => {
+test('removes a peer when it stops or its socket closes', (t) => {
   const w = new World(t)
-  const [ann, bob] = [new Ear(), new Ear()]
+  const [ann, bob] = [new FakeClient(), new FakeClient()]
   w.say(ann, 'ann')
   w.say(bob, 'bob')
   const [reply] = w.say(ann, 'ann', { event: 'stopped' })
@@ -159,9 +159,9 @@ test('who stops, and whose socket closes, is gone for everybody', (t) => {
   assert.deepEqual(w.counted, [0, 0])
 })
 
-test('a second connection of one browser hears offers, both hear answers, and it stays until both are gone', (t) => {
+test('with two connections of one peer, the newer gets offers, both get answers, and the peer stays until both leave', (t) => {
   const w = new World(t)
-  const [first, second, other] = [new Ear(), new Ear(), new Ear()]
+  const [first, second, other] = [new FakeClient(), new FakeClient(), new FakeClient()]
   w.say(first, 'ann')
   w.say(second, 'ann')
   w.say(other, 'bob', offers('1'))
@@ -179,11 +179,11 @@ test('a second connection of one browser hears offers, both hear answers, and it
   assert.deepEqual(w.counted, [0, 1])
 })
 
-test('however many speak in the name of a browser, its own connection stays, and it, once they have gone', (t) => {
+test("impersonating connections cannot evict a peer's first connection or remove the peer", (t) => {
   const w = new World(t)
-  const [ann, bob] = [new Ear(), new Ear()]
+  const [ann, bob] = [new FakeClient(), new FakeClient()]
   w.say(ann, 'ann')
-  const others = Array.from({ length: 8 }, () => new Ear())
+  const others = Array.from({ length: 8 }, () => new FakeClient())
   for (const other of others) w.say(other, 'ann')
   w.say(ann, 'ann')
   for (const other of others) w.say(other, 'ann')
@@ -194,9 +194,9 @@ test('however many speak in the name of a browser, its own connection stays, and
   assert.equal(ann.take().length, 1)
 })
 
-test('a browser at another replica gets offers by relay, if that can be reached', (t) => {
+test('relays offers to a peer on another replica only if that replica is reachable', (t) => {
   const w = new World(t)
-  const ann = new Ear()
+  const ann = new FakeClient()
   w.elsewhere('far')
   w.say(ann, 'ann', offers('1'))
   assert.equal(w.relays.length, 0)
@@ -211,7 +211,7 @@ test('a browser at another replica gets offers by relay, if that can be reached'
     Buffer.from(body).toString('latin1', 0, 60),
     HASH + 'far'.padEnd(20, '-') + 'ann'.padEnd(20, '-'),
   )
-  // What comes from there is for browsers here.
+  // Messages relayed from the other replica are delivered to local peers.
   const far = 'far'.padEnd(20, '-')
   const back = Buffer.concat([
     Buffer.from(HASH + 'ann'.padEnd(20, '-') + far),
@@ -224,16 +224,16 @@ test('a browser at another replica gets offers by relay, if that can be reached'
   assert.equal(w.counts.undelivered, 2)
 })
 
-test('a cluster at level 2 says what is awaited', (t) => {
+test('rejects announces at cluster version 2 and names the required version', (t) => {
   const w = new World(t, { level: 2 })
-  const [reply] = w.say(new Ear(), 'ann')
+  const [reply] = w.say(new FakeClient(), 'ann')
   assert.match(String(reply!['failure reason']), /from level 3 on, and this cluster works at level 2/)
   assert.deepEqual([reply!.info_hash, w.replica.store.peerCount], [HASH, 0])
 })
 
-test('a forbidden torrent has no browsers, also if it is forbidden while they are here', (t) => {
+test('rejects a denied torrent and removes its connected peers', (t) => {
   const w = new World(t)
-  const ann = new Ear()
+  const ann = new FakeClient()
   w.say(ann, 'ann')
   w.replica.propose(accessEntry(DENY, 'add', 0, Buffer.from(HASH)))
   assert.equal(w.say(ann, 'ann')[0]!['failure reason'], 'info_hash not allowed')
@@ -241,9 +241,9 @@ test('a forbidden torrent has no browsers, also if it is forbidden while they ar
   assert.deepEqual([w.counted, ann.browsers.size, w.counts.restored], [[0, 0], 0, 0])
 })
 
-test('the three outcomes: applied, refused, unknown; and no leader', (t) => {
+test('reports rejected and unknown outcomes, and queues a bounded number of messages without a leader', (t) => {
   const w = new World(t)
-  const ann = new Ear()
+  const ann = new FakeClient()
   w.replica.outcome = REFUSED
   assert.match(String(w.say(ann, 'ann')[0]!['failure reason']), /cannot store this now/)
   w.replica.outcome = UNKNOWN
@@ -262,28 +262,28 @@ test('the three outcomes: applied, refused, unknown; and no leader', (t) => {
   assert.equal(ann.take().length, 2)
 })
 
-test('a browser that says nothing more is a peer as long as its socket is there', (t) => {
+test('keeps a peer that does not announce again as long as its socket is open', (t) => {
   const w = new World(t, { settings: { intervalSeconds: 60, intervalMaxSeconds: 60 } })
-  const ann = new Ear()
+  const ann = new FakeClient()
   w.say(ann, 'ann')
   w.pass(600)
   assert.deepEqual([w.counted, w.counts.restored], [[0, 1], 0])
   assert.equal(w.replica.store.counter('joins'), 1)
 })
 
-test('nobody takes the place of another browser by an ID that is nearly the same', (t) => {
+test('a peer_id that differs only in its first bytes cannot replace another peer', (t) => {
   const w = new World(t)
-  const [ann, thief, bob] = [new Ear(), new Ear(), new Ear()]
+  const [ann, impostor, bob] = [new FakeClient(), new FakeClient(), new FakeClient()]
   w.say(ann, 'ann')
-  w.say(thief, 'Xnn')
-  w.say(thief, 'Xnn', { event: 'stopped' })
+  w.say(impostor, 'Xnn')
+  w.say(impostor, 'Xnn', { event: 'stopped' })
   w.say(bob, 'bob', offers('1'))
-  assert.deepEqual([ann.take().length, thief.take().length, w.counted], [1, 0, [0, 2]])
+  assert.deepEqual([ann.take().length, impostor.take().length, w.counted], [1, 0, [0, 2]])
 })
 
-test('a home that was given up while this replica was cut off is taken again', (t) => {
+test('stores peers again that expired while this replica was partitioned', (t) => {
   const w = new World(t)
-  const ann = new Ear()
+  const ann = new FakeClient()
   w.say(ann, 'ann')
   w.replica.pass(120_000)
   assert.deepEqual(w.counted, [0, 0])
@@ -291,13 +291,13 @@ test('a home that was given up while this replica was cut off is taken again', (
   assert.deepEqual([w.counted, w.counts.restored], [[0, 1], 1])
 })
 
-test('thousands that leave at once go in turns, and one change is enough when the replica stops', (t) => {
+test('removes thousands of closed peers gradually, and all peers with one change at shutdown', (t) => {
   const w = new World(t, { slots: 256 })
-  const ears = Array.from({ length: 3000 }, () => new Ear())
-  for (const [i, ear] of ears.entries()) w.say(ear, `-p${i}`)
+  const clients = Array.from({ length: 3000 }, () => new FakeClient())
+  for (const [i, ear] of clients.entries()) w.say(ear, `-p${i}`)
   assert.deepEqual(w.counted, [0, 3000])
-  for (const ear of ears.slice(0, 2000)) w.tracker.closed(ear)
-  const [reply] = w.say(ears[2500]!, '-p2500', { event: 'completed', left: 0 })
+  for (const ear of clients.slice(0, 2000)) w.tracker.closed(ear)
+  const [reply] = w.say(clients[2500]!, '-p2500', { event: 'completed', left: 0 })
   assert.equal(reply!.complete, 1, 'who is here is served meanwhile')
   w.pass(20)
   assert.deepEqual(w.counted, [1, 999])
@@ -307,21 +307,21 @@ test('thousands that leave at once go in turns, and one change is enough when th
   assert.deepEqual([w.replica.store.webPeerCount, w.replica.store.peerCount], [0, 0])
 })
 
-test('offers that wait have a limit: announces go on without them, or hear that there is no leader', (t) => {
+test('at the limit on waiting offers, drops the offers of pending announces and rejects announces that wait for a leader', (t) => {
   const w = new World(t, {}, 1000)
   const offer = { offer: { type: 'offer', sdp: 'x'.repeat(32 * 1024) }, offer_id: 'x' }
-  const ears = Array.from({ length: 104 }, () => new Ear())
+  const clients = Array.from({ length: 104 }, () => new FakeClient())
   const all = () => {
-    for (const [i, ear] of ears.entries()) {
+    for (const [i, ear] of clients.entries()) {
       const said = { action: 'announce', info_hash: HASH, peer_id: `${i}`.padEnd(20, '-'), left: 1 }
       w.tracker.message(ear, JSON.stringify({ ...said, offers: Array(10).fill(offer) }), w.nowMs)
     }
   }
   all()
-  // 102 times 320 KiB are just below 32 MiB.
+  // 102 times 320 KiB is just below 32 MiB.
   assert.equal(w.counts.undelivered, 20)
   w.settle()
-  assert(ears.every((ear) => ear.take()[0]!.action === 'announce'))
+  assert(clients.every((ear) => ear.take()[0]!.action === 'announce'))
   w.replica.control.setState(WAITING)
   all()
   assert.deepEqual([w.tracker.waitingNow, w.counts.waitingFull], [102, 2])
@@ -330,20 +330,20 @@ test('offers that wait have a limit: announces go on without them, or hear that 
   assert.deepEqual([w.tracker.waitingNow, w.counts.waitingFull], [102, 4])
 })
 
-test('tickets of browsers: its bytes are counted, its place is free once its socket closes, and it goes when revoked', (t) => {
-  const w = new World(t, { level: LEVEL, settings: { tickets: 'required' } })
+test('accounts traffic to a passkey, frees its slot when the socket closes, and removes the peer on revocation', (t) => {
+  const w = new World(t, { level: MAX_CLUSTER_VERSION, settings: { tickets: 'required' } })
   const { store } = w.replica
   const spare = new Uint8Array(64).fill(3)
   w.replica.propose(addEntry({ kind: 'ticket', name: 'ada', peersMost: 1, madeSeconds: 1, mark: 1, spare }))
   const { generation, ticketKey } = credentialKeys(store)
   const ada = () => credentialNamed(store, 'ticket', 'ada')!
-  const text = ticketText({ ...ada(), key: ticketKey!, generation })
-  const ear = (): Ear => {
-    const made = new Ear()
-    made.shown.ticketIn(text, 0, text.length)
-    return made
+  const text = encodePasskey({ ...ada(), key: ticketKey!, generation })
+  const ear = (): FakeClient => {
+    const created = new FakeClient()
+    created.shown.ticketIn(text, 0, text.length)
+    return created
   }
-  const heard = (said: Said[]): unknown => said.map((one) => one['failure reason'] ?? one.action)
+  const heard = (said: Message[]): unknown => said.map((one) => one['failure reason'] ?? one.action)
   const [ann, bob] = [ear(), ear()]
   assert.deepEqual(heard(w.say(ann, 'ann', { event: 'started' })), ['announce'])
   assert.deepEqual(heard(w.say(bob, 'bob', { event: 'started' })), ['too many peers with this ticket'])
@@ -360,24 +360,24 @@ test('tickets of browsers: its bytes are counted, its place is free once its soc
   assert.equal(store.webPeerCount, 0)
 })
 
-test('a flood of browsers from one address is held back, and whoever comes from elsewhere is served', (t) => {
+test('rate-limits a flood of peers from one address and serves other addresses', (t) => {
   const w = new World(t, { slots: 8192 }, 1000)
   let refused = 0
   for (let i = 0; i < 4000; i++) {
     if (i % 100 === 0) w.nowMs += 20
-    // Each socket may speak for so many torrents: a flood has many sockets.
-    const ear = new Ear()
+    // Torrents per socket are limited, so a flood uses many sockets.
+    const ear = new FakeClient()
     const [reply] = w.say(ear, `f${i}`, {}, String(i % 50).padEnd(20, 'x'))
     if (String(reply!['failure reason']).startsWith('too many browsers')) refused++
     if (i % 100 !== 50) continue
-    const honest = new Ear()
+    const honest = new FakeClient()
     honest.from = { v6: false, words: Int32Array.of(0x02020208 + i, 0, 0, 0) }
     assert.equal(w.say(honest, `h${i}`)[0]!['failure reason'], undefined)
   }
   assert.ok(refused > 2000, `${refused} of 4000`)
   assert.equal(w.counts.refusedFlood, refused)
   assert.equal(
-    w.say(new Ear(), 'f1', { event: 'stopped' }, '1'.padEnd(20, 'x'))[0]!['failure reason'],
+    w.say(new FakeClient(), 'f1', { event: 'stopped' }, '1'.padEnd(20, 'x'))[0]!['failure reason'],
     undefined,
   )
 })

@@ -1,7 +1,7 @@
-// Browsers' announces, offers, answers and scrapes, from message to reply: what changes the swarm table is
-// parked until its outcome is known, offers go to other browsers of the swarm, at this replica or by relay at
-// another one. Refuses: sockets and timers (the front end calls `drain`, `sweep` and `tend`), and more of
-// anything than its limits.
+// The WebTorrent tracker protocol: announces, offers, answers and scrapes, from message to response. A change
+// to the swarm table gets its response once its outcome is known. Offers go to other peers of the swarm,
+// either on this replica or through a relay to another. This module has no sockets or timers; the front end
+// calls `drain`, `sweep` and `tend`.
 
 import {
   announceReply,
@@ -18,53 +18,68 @@ import { memberAt, WEB_FROM } from '../swarm/homes.ts'
 import type { Store } from '../swarm/store.ts'
 import { WebAnnouncer, webRecord } from '../swarm/web-announce.ts'
 import { APPLIED, REFUSED } from '../threads/outcome.ts'
-import { type Parked, PendingChanges } from '../threads/pending.ts'
+import { PendingChanges, type PendingCommit } from '../threads/pending.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import { RECORD_WORDS, WordRing } from '../threads/ring.ts'
 import { type Control, STOPPING } from '../threads/state.ts'
 import type { WebCounts } from './counters.ts'
-import { Joins } from './joins.ts'
+import { JoinLimiter } from './joins.ts'
 import { NO_OFFERS, offersOf, WaitingOffers } from './offers.ts'
-import { type Browser, type Client, hears, isHearing, type Roll, type Said } from './roll.ts'
-import { CANNOT_STORE, FLOODED, levelSentence, TOO_LATE } from './sentences.ts'
-import { WebTickets } from './tickets.ts'
+import {
+  type AnnouncedState,
+  type Browser,
+  type BrowserRegistry,
+  type Client,
+  hasRecentSignalFrom,
+  noteSignalFrom,
+} from './roll.ts'
+import { CANNOT_STORE, COMMIT_TIMED_OUT, clusterVersionMessage, RATE_LIMITED_MESSAGE } from './sentences.ts'
+import { WebPasskeys } from './tickets.ts'
 
-/** A browser meets others by its announces only, so it comes back at least this often. Seconds. */
-const INTERVAL_MOST_SECONDS = 120
-/** Browsers looked for beyond the offers there are: some may not be reached. */
-const SPARE = 4
-/** Share of the ring that goodbyes of closed sockets may take: the others are for who is here. */
+/**
+ * Maximum announce interval in seconds. It is short because a browser meets other peers only through
+ * announces.
+ */
+const MAX_INTERVAL_SECONDS = 120
+/** Number of extra peers selected beyond the number of offers, because some may be unreachable. */
+const SPARE_PEERS = 4
+/**
+ * Fraction of the change ring that leaves of closed sockets may use. The rest is reserved for connected
+ * clients.
+ */
 const LEAVES_SHARE = 0.5
-/** A round through all browsers here takes so many calls of `tend`, one a second. */
-const TEND_ROUND = 16
-/** Times that a parked answer is tried again while its swarm keeps changing. */
-const ANSWER_TRIES = 16
+/** Number of `tend` calls, one per second, that it takes to visit all local peers. */
+const REFRESH_ROUND = 16
+/** Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing. */
+const MAX_RESPONSE_TRIES = 16
 
 export type WebTrackerOptions = {
   readonly store: Store
   readonly control: Control
   readonly producer: ProducerBuffers
   readonly counts: WebCounts
-  readonly roll: Roll
-  /** The life of the member that has these browsers. */
+  readonly roll: BrowserRegistry
+  /** The member incarnation that owns these sockets. */
   readonly self: { readonly id: number; readonly incarnation: number }
-  /** To the browsers of another member; it may be lost. */
+  /** Sends a message for a peer on another member. Delivery is not guaranteed. */
   readonly relay: (to: number, body: Uint8Array) => void
-  /** Longest wait for a leader or an outcome, milliseconds. */
+  /** Maximum time that a message waits for a leader or for its commit, in milliseconds. */
   readonly parkForMs: number
-  /** Messages that may wait for a leader at once. */
+  /** Maximum number of messages that wait for a leader. */
   readonly maxWaiting: number
   readonly seed: number
-  /** As for Joins; unsaid: 0. */
+  /**
+   * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
+   */
   readonly joinsPerSecond?: number
 }
 
 type Announce = Extract<WebRequest, { kind: 'announce' }>
-/** A browser, or the key of one of which no more is known. */
-type Gone = Pick<Browser, 'key'> & Partial<Pick<Browser, 'speaker' | 'said'>>
+/** A departed peer. Only its key may be known. */
+type DepartedPeer = Pick<Browser, 'key'> & Partial<Pick<Browser, 'speaker' | 'said'>>
 type Waiting = { readonly client: Client; readonly request: WebRequest; readonly sinceMs: number }
-/** `client` null: nobody is told what became of it. */
-type Change = Parked & {
+/** A pending change. `client` is null if no response is needed. */
+type Change = PendingCommit & {
   readonly client: Client | null
   readonly key: string
   readonly leaves: boolean
@@ -76,29 +91,29 @@ export class WebTracker {
   readonly pending: PendingChanges<Change>
   private readonly o: WebTrackerOptions
   private readonly announcer: WebAnnouncer
-  private readonly tickets: WebTickets
-  private readonly touches: WordRing
-  private readonly joins: Joins
-  /** The record at hand, and the bytes of its key. */
+  private readonly passkeys: WebPasskeys
+  private readonly refreshes: WordRing
+  private readonly joins: JoinLimiter
+  /** The current change record, and the bytes of its peer's key. */
   private readonly record = new Int32Array(RECORD_WORDS)
   private readonly keyBytes = Buffer.alloc(40)
   private waiting: Waiting[] = []
-  /** Keys of browsers whose sockets have closed, and that the table may still have. */
-  private leaving: Gone[] = []
-  private again: number[] = []
-  private reach: ReadonlySet<number> = new Set()
-  private heartMs = Number.NEGATIVE_INFINITY
-  private readonly held = new WaitingOffers()
+  /** Peers whose sockets have closed and that may still be in the table. */
+  private leaving: DepartedPeer[] = []
+  private retries: number[] = []
+  private reachable: ReadonlySet<number> = new Set()
+  private heartbeatMs = Number.NEGATIVE_INFINITY
+  private readonly waitingOffers = new WaitingOffers()
   private nowMs = 0
   private stopping = false
 
   constructor(options: WebTrackerOptions) {
     this.o = options
     this.announcer = new WebAnnouncer(options.store, options.seed, options.self)
-    this.tickets = new WebTickets(options.store)
+    this.passkeys = new WebPasskeys(options.store)
     this.pending = new PendingChanges<Change>(options.producer)
-    this.touches = new WordRing(options.producer.touches)
-    this.joins = new Joins(options.store, options.joinsPerSecond ?? 0, options.seed)
+    this.refreshes = new WordRing(options.producer.touches)
+    this.joins = new JoinLimiter(options.store, options.joinsPerSecond ?? 0, options.seed)
   }
 
   get waitingNow(): number {
@@ -125,7 +140,7 @@ export class WebTracker {
     const { control, counts, maxWaiting } = this.o
     if (this.stopping || control.state === STOPPING) this.fail(client, request, 'tracker is stopping')
     else if (control.mayAnswer(nowMs)) this.serve(client, request, nowMs)
-    else if (this.waiting.length >= maxWaiting || !this.held.add(offersOf(request))) {
+    else if (this.waiting.length >= maxWaiting || !this.waitingOffers.add(offersOf(request))) {
       counts.waitingFull++
       this.fail(client, request, 'tracker has no leader now')
     } else {
@@ -136,20 +151,22 @@ export class WebTracker {
 
   private serve(client: Client, request: WebRequest, nowMs: number): void {
     const about = request.kind === 'scrape' ? request.infoHashes : [request.infoHash]
-    const refusal = this.tickets.refusal(client.shown, about)
+    const refusal = this.passkeys.refusal(client.shown, about)
     if (refusal !== '') {
-      this.turnAway(client, request.kind === 'announce' ? request.infoHash + request.peerId : '')
+      this.rejectClient(client, request.kind === 'announce' ? request.infoHash + request.peerId : '')
       this.fail(client, request, refusal)
     } else if (request.kind === 'announce') this.announce(client, request, nowMs)
     else if (request.kind === 'scrape') this.scrape(client, request.infoHashes)
     else {
       const { infoHash, peerId, to, offer } = request
-      this.handToAll(infoHash + to, peerId, passedOn('answer', infoHash, peerId, offer))
+      this.deliverToAll(infoHash + to, peerId, passedOn('answer', infoHash, peerId, offer))
     }
   }
 
-  /** Its browser is gone, if it had one: a ticket may have been revoked. */
-  private turnAway(client: Client, key: string): void {
+  /**
+   * Counts an authentication failure and unregisters the client's peer, whose passkey may have been revoked.
+   */
+  private rejectClient(client: Client, key: string): void {
     const { counts, roll } = this.o
     counts.refusedTicket++
     const browser = roll.get(key)
@@ -177,21 +194,21 @@ export class WebTracker {
     counts.offers += offers.length
     if (store.level < WEB_FROM) {
       counts.refusedLevel++
-      this.fail(client, request, levelSentence(store.level))
+      this.fail(client, request, clusterVersionMessage(store.level))
       return
     }
     if (event === 'stopped') {
       const browser = roll.get(key)
-      // Another connection of this browser may still be there.
+      // The peer stays if it has another connection.
       const stays = browser !== undefined && !roll.leave(browser, client)
       this.write(LEAVE, seeder ? SEEDER : 0, key, request)
-      if (!stays) this.park(client, key, true, NO_OFFERS, nowMs)
+      if (!stays) this.awaitCommit(client, key, true, NO_OFFERS, nowMs)
       else if (this.announcer.tell(this.record, 0, 0)) this.reply(client, key, NO_OFFERS)
       return
     }
     const flags = event === 'completed' ? COMPLETED : event === 'started' ? STARTED : 0
     this.write(PUT, flags | (seeder ? SEEDER : 0), key, request)
-    const decision = this.announcer.ask(this.record, offers.length === 0 ? 0 : offers.length + SPARE)
+    const decision = this.announcer.ask(this.record, offers.length === 0 ? 0 : offers.length + SPARE_PEERS)
     if (decision === DENIED) {
       this.deny(client, request)
       return
@@ -199,7 +216,7 @@ export class WebTracker {
     const changes = decision === CHANGE || decision === BUSY
     if (changes && !this.joins.allows(client, this.record, this.pending.size, nowMs)) {
       counts.refusedFlood++
-      this.fail(client, request, FLOODED)
+      this.fail(client, request, RATE_LIMITED_MESSAGE)
       return
     }
     if (!roll.enter(key, client, request)) {
@@ -207,7 +224,7 @@ export class WebTracker {
       this.fail(client, request, 'as many browsers as may be are here')
       return
     }
-    if (changes) this.park(client, key, false, offers, nowMs)
+    if (changes) this.awaitCommit(client, key, false, offers, nowMs)
     else this.reply(client, key, offers)
   }
 
@@ -219,15 +236,23 @@ export class WebTracker {
     this.fail(client, request, 'info_hash not allowed')
   }
 
-  /** Writes the record of a browser; `said`: by the client whose ticket was looked at last. */
-  private write(kind: typeof PUT | typeof LEAVE, flags: number, key: string, said: Said | null = null): void {
+  /**
+   * Writes a peer's change record. If `said` is given, its totals are accounted to the most recently
+   * authenticated passkey.
+   */
+  private write(
+    kind: typeof PUT | typeof LEAVE,
+    flags: number,
+    key: string,
+    said: AnnouncedState | null = null,
+  ): void {
     const { keyBytes, record } = this
     keyBytes.write(key, 0, 'latin1')
     webRecord(record, kind, flags, keyBytes.subarray(20), keyBytes.subarray(0, 20))
-    if (said !== null) this.tickets.sign(record, keyBytes.subarray(20), said)
+    if (said !== null) this.passkeys.sign(record, keyBytes.subarray(20), said)
   }
 
-  private park(
+  private awaitCommit(
     client: Client | null,
     key: string,
     leaves: boolean,
@@ -238,8 +263,8 @@ export class WebTracker {
     const change: Change = { client, key, leaves, offers, sinceMs: nowMs, late: false, tries: 0 }
     if (!control.diskFull && this.pending.add(this.record, change)) {
       counts.parked++
-      // Its next announce brings new ones.
-      if (!this.held.add(offers)) {
+      // Drop the offers if there is no space. The client's next announce brings new ones.
+      if (!this.waitingOffers.add(offers)) {
         counts.undelivered += offers.length
         change.offers = NO_OFFERS
       }
@@ -253,7 +278,7 @@ export class WebTracker {
     return false
   }
 
-  /** By the answer that the announcer has just made. */
+  /** Sends the announce response and forwards the offers, using the announcer's last result. */
   private reply(client: Client, key: string, offers: readonly Offer[]): void {
     this.o.counts.answered++
     const [infoHash, peerId] = [key.slice(0, 20), key.slice(20)]
@@ -265,47 +290,50 @@ export class WebTracker {
     let next = 0
     for (let i = 0; i < found && next < offers.length; i++) {
       const to = ids.slice(i * 20, i * 20 + 20)
-      if (browser !== undefined && isHearing(browser, to, nowMs)) continue
+      if (browser !== undefined && hasRecentSignalFrom(browser, to, nowMs)) continue
       const text = passedOn('offer', infoHash, peerId, offers[next]!)
-      if (this.hand(infoHash + to, peerId, homes[i]!, text)) next++
+      if (this.deliver(infoHash + to, peerId, homes[i]!, text)) next++
     }
   }
 
-  /** To a browser at one of its homes. */
-  private hand(key: string, from: string, homes: number, text: string): boolean {
+  /** Delivers an offer to a peer through one of the replicas that it is connected to. */
+  private deliver(key: string, from: string, homes: number, text: string): boolean {
     const { home } = this.announcer
-    if ((homes & home) !== 0 && this.handHere(key, from, text, false)) return true
+    if ((homes & home) !== 0 && this.deliverLocally(key, from, text, false)) return true
     for (let rest = homes & ~home; rest !== 0; rest &= rest - 1)
-      if (this.handThere(rest & -rest, key, from, text)) return true
+      if (this.deliverRemotely(rest & -rest, key, from, text)) return true
     this.o.counts.undelivered++
     return false
   }
 
-  /** An answer is wanted at the connection that the offer came from, and only the browser knows which. */
-  private handToAll(key: string, from: string, text: string): void {
+  /**
+   * Delivers an answer to all connections of a peer, because only the peer knows which one sent the offer.
+   */
+  private deliverToAll(key: string, from: string, text: string): void {
     this.write(PUT, 0, key)
     const { home } = this.announcer
     const homes = this.announcer.whereIs(this.record)
-    let handed = this.handHere(key, from, text, true)
+    let delivered = this.deliverLocally(key, from, text, true)
     for (let rest = homes & ~home; rest !== 0; rest &= rest - 1)
-      handed = this.handThere(rest & -rest, key, from, text) || handed
-    if (!handed) this.o.counts.undelivered++
+      delivered = this.deliverRemotely(rest & -rest, key, from, text) || delivered
+    if (!delivered) this.o.counts.undelivered++
   }
 
-  private handHere(key: string, from: string, text: string, toAll: boolean): boolean {
+  private deliverLocally(key: string, from: string, text: string, toAll: boolean): boolean {
     const browser = this.o.roll.get(key)
     if (browser === undefined) return false
-    let handed = false
-    for (const client of toAll ? browser.clients : [browser.speaker]) handed = client.send(text) || handed
-    if (!handed) return false
-    hears(browser, from, this.nowMs)
+    let delivered = false
+    for (const client of toAll ? browser.clients : [browser.speaker])
+      delivered = client.send(text) || delivered
+    if (!delivered) return false
+    noteSignalFrom(browser, from, this.nowMs)
     this.o.counts.passedHere++
     return true
   }
 
-  private handThere(home: number, key: string, from: string, text: string): boolean {
+  private deliverRemotely(home: number, key: string, from: string, text: string): boolean {
     const member = memberAt(this.o.store, home)
-    if (!this.reach.has(member)) return false
+    if (!this.reachable.has(member)) return false
     const body = new Uint8Array(RELAY_HEAD + Buffer.byteLength(text))
     const bytes = Buffer.from(body.buffer)
     bytes.write(key + from, 0, 'latin1')
@@ -315,21 +343,21 @@ export class WebTracker {
     return true
   }
 
-  /** Another replica has something for a browser here. */
+  /** Delivers a message that another replica relayed for a local peer. */
   relayed(body: Uint8Array): void {
     if (body.length <= RELAY_HEAD) return
     const bytes = Buffer.from(body.buffer, body.byteOffset, body.length)
     const key = bytes.toString('latin1', 0, 40)
     this.o.counts.relaysReceived++
     const from = bytes.toString('latin1', 40, RELAY_HEAD)
-    if (this.handHere(key, from, bytes.toString('utf8', RELAY_HEAD), true)) return
+    if (this.deliverLocally(key, from, bytes.toString('utf8', RELAY_HEAD), true)) return
     this.o.counts.undelivered++
-    // Nobody is here of that name, and the table says otherwise.
+    // The table lists a peer that is not connected here, so remove it.
     if (this.o.roll.get(key) === undefined) this.leaving.push({ key })
   }
 
   reached(members: readonly number[]): void {
-    this.reach = new Set(members)
+    this.reachable = new Set(members)
   }
 
   closed(client: Client): void {
@@ -337,140 +365,147 @@ export class WebTracker {
       if (this.o.roll.leave(browser, client)) this.leaving.push(browser)
   }
 
-  /** Goodbyes of those who closed their sockets, as many as there is room for. */
-  private letGo(nowMs: number): void {
+  /** Proposes leaves for closed sockets, as far as their share of the ring allows. */
+  private proposeLeaves(nowMs: number): void {
     const { pending } = this
     const room = Math.floor(pending.changes.slots * LEAVES_SHARE) - pending.size
     if (this.leaving.length === 0 || room <= 0) return
-    const left: Gone[] = []
+    const left: DepartedPeer[] = []
     for (const [i, gone] of this.leaving.entries()) {
       const { key, speaker, said = null } = gone
       if (i >= room) left.push(gone)
       else if (this.o.roll.get(key) === undefined) {
-        if (speaker !== undefined) this.tickets.refusal(speaker.shown, [key.slice(0, 20)])
+        if (speaker !== undefined) this.passkeys.refusal(speaker.shown, [key.slice(0, 20)])
         this.write(LEAVE, 0, key, said)
-        if (!this.park(null, key, true, NO_OFFERS, nowMs)) left.push(gone)
+        if (!this.awaitCommit(null, key, true, NO_OFFERS, nowMs)) left.push(gone)
       }
     }
     this.leaving = left
   }
 
-  /** Answers every change whose outcome came. True: some must be tried again in the next turn. */
+  /**
+   * Responds to every change whose outcome has arrived. Returns true if some must be retried in the next
+   * iteration.
+   */
   drain(): boolean {
-    const again = this.again
-    this.again = []
-    for (const sequence of again) this.settle(sequence, APPLIED)
-    this.pending.drain(this.settle)
-    return this.again.length > 0
+    const retries = this.retries
+    this.retries = []
+    for (const sequence of retries) this.onOutcome(sequence, APPLIED)
+    this.pending.drain(this.onOutcome)
+    return this.retries.length > 0
   }
 
-  private readonly settle = (sequence: number, outcome: number): void => {
+  private readonly onOutcome = (sequence: number, outcome: number): void => {
     const change = this.pending.get(sequence)
     if (change === null) return
     const { client, key, leaves, late } = change
     const { counts } = this.o
     if (outcome !== APPLIED && leaves) this.leaving.push({ key })
     if (outcome === APPLIED && client !== null && !client.gone && !late) {
-      if (!this.answerApplied(sequence, change, client)) return
+      if (!this.respondAfterCommit(sequence, change, client)) return
     } else if (client !== null && !late) {
       if (outcome === REFUSED) counts.refusedFullDisk++
       else if (outcome !== APPLIED) counts.parkedUnknown++
-      this.failKey(client, key, outcome === REFUSED ? CANNOT_STORE : TOO_LATE)
+      this.failKey(client, key, outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT)
     }
-    this.held.remove(change.offers)
+    this.waitingOffers.remove(change.offers)
     this.pending.take(sequence)
   }
 
-  private answerApplied(sequence: number, change: Change, client: Client): boolean {
+  private respondAfterCommit(sequence: number, change: Change, client: Client): boolean {
     const { announcer, pending } = this
     const { changes } = pending
     const { offers, key } = change
-    const want = offers.length === 0 ? 0 : offers.length + SPARE
+    const want = offers.length === 0 ? 0 : offers.length + SPARE_PEERS
     if (!change.leaves && announcer.denied(changes.words, changes.at(sequence))) {
       this.o.counts.refusedAccess++
       this.failKey(client, key, 'info_hash not allowed')
     } else if (announcer.tell(changes.words, changes.at(sequence), want)) {
-      const why = this.tickets.afterwards(changes.words, changes.at(sequence), announcer.known)
+      const why = this.passkeys.afterwards(changes.words, changes.at(sequence), announcer.known)
       if (why === '') this.reply(client, key, offers)
       else {
-        this.turnAway(client, key)
+        this.rejectClient(client, key)
         this.failKey(client, key, why)
       }
-    } else if (++change.tries < ANSWER_TRIES) {
-      this.again.push(sequence)
+    } else if (++change.tries < MAX_RESPONSE_TRIES) {
+      this.retries.push(sequence)
       return false
     } else this.failKey(client, key, 'tracker is busy')
     return true
   }
 
-  /** Several times a second: lets waiting messages in when a lease holds again, and gives up on others. */
+  /**
+   * Processes waiting messages once a lease is held again, and times out those that waited too long. Call
+   * several times per second.
+   */
   sweep(nowMs: number): void {
     this.nowMs = nowMs
-    this.tickets.refresh()
+    this.passkeys.refresh()
     this.joins.refresh()
     const { control, counts, parkForMs } = this.o
     if (this.waiting.length > 0 && control.mayAnswer(nowMs))
       for (const { client, request } of this.waiting.splice(0)) {
-        this.held.remove(offersOf(request))
+        this.waitingOffers.remove(offersOf(request))
         if (!client.gone) this.serve(client, request, nowMs)
       }
     while (this.waiting[0] !== undefined && nowMs - this.waiting[0].sinceMs > parkForMs) {
       const { client, request } = this.waiting.shift()!
-      this.held.remove(offersOf(request))
+      this.waitingOffers.remove(offersOf(request))
       counts.waitingLate++
       this.fail(client, request, 'tracker has no leader now')
     }
     this.pending.late(nowMs, parkForMs, (change) => {
       const { client, key } = change
-      this.held.remove(change.offers)
+      this.waitingOffers.remove(change.offers)
       change.offers = NO_OFFERS
       if (client === null) return
       counts.parkedLate++
-      this.failKey(client, key, TOO_LATE)
+      this.failKey(client, key, COMMIT_TIMED_OUT)
     })
-    this.letGo(nowMs)
+    this.proposeLeaves(nowMs)
   }
 
   /**
-   * Once a second: a browser is a peer as long as its socket is here. Whom the table has is refreshed, one at
-   * least each round, so that the replica's home lives; whom it does not have is stored again.
+   * Keeps connected peers in the table for as long as their sockets are open. Call once per second. It
+   * refreshes peers that are due, and at least one per round so that this replica's owner slot stays alive
+   * (homes.ts). Peers that are missing from the table are stored again.
    */
   tend(nowMs: number): void {
     const { control, roll, store } = this.o
     if (roll.size === 0 || this.stopping || !control.mayAnswer(nowMs)) return
     const refreshAfterMs = store.settings.intervalMaxSeconds * 500
-    for (const browser of roll.next(Math.ceil(roll.size / TEND_ROUND))) {
+    for (const browser of roll.next(Math.ceil(roll.size / REFRESH_ROUND))) {
       const { key, said, speaker } = browser
-      if (this.tickets.refusal(speaker.shown, [key.slice(0, 20)]) !== '') {
+      if (this.passkeys.refusal(speaker.shown, [key.slice(0, 20)]) !== '') {
         roll.drop(browser)
         this.leaving.push(browser)
         continue
       }
       this.write(PUT, said.seeder ? SEEDER : 0, key, said)
-      const heart = nowMs - this.heartMs >= TEND_ROUND * 500
-      const touch = this.announcer.touchOf(this.record, heart ? 0 : refreshAfterMs)
+      const heartbeatDue = nowMs - this.heartbeatMs >= REFRESH_ROUND * 500
+      const touch = this.announcer.touchOf(this.record, heartbeatDue ? 0 : refreshAfterMs)
       if (touch === null) this.restore(browser, nowMs)
       else if (touch !== 0) this.touch(touch, nowMs)
     }
-    this.touches.publish()
+    this.refreshes.publish()
     control.wakeReplica()
   }
 
   private restore(browser: Browser, nowMs: number): void {
     if (this.announcer.denied(this.record, 0)) this.o.roll.drop(browser)
-    else if (this.park(null, browser.key, false, NO_OFFERS, nowMs)) this.o.counts.restored++
+    else if (this.awaitCommit(null, browser.key, false, NO_OFFERS, nowMs)) this.o.counts.restored++
   }
 
   private touch(word: number, nowMs: number): void {
-    if (this.touches.room(1) < 1) {
+    if (this.refreshes.room(1) < 1) {
       this.o.counts.touchesDropped++
       return
     }
-    this.touches.push(word)
-    this.heartMs = nowMs
+    this.refreshes.push(word)
+    this.heartbeatMs = nowMs
   }
 
-  /** From now on nothing new is taken. All browsers here leave with one change. */
+  /** Rejects new messages from now on, and removes all local peers with a single change. */
   stop(nowMs: number): void {
     this.stopping = true
     for (const { client, request } of this.waiting.splice(0))
@@ -479,11 +514,11 @@ export class WebTracker {
     if (this.o.roll.size === 0) return
     this.record.fill(0)
     this.record[0] = AWAY
-    this.park(null, '', false, NO_OFFERS, nowMs)
+    this.awaitCommit(null, '', false, NO_OFFERS, nowMs)
   }
 
   private get intervalSeconds(): number {
-    return Math.min(this.o.control.intervalSeconds, INTERVAL_MOST_SECONDS)
+    return Math.min(this.o.control.intervalSeconds, MAX_INTERVAL_SECONDS)
   }
 
   private fail(client: Client, request: WebRequest, reason: string): void {
@@ -496,5 +531,8 @@ export class WebTracker {
   }
 }
 
-/** Of what goes to another replica: key of the browser that it is for, peer_id of whose it is; a text. */
+/**
+ * Size of a relay header: the recipient's key (40 bytes) and the sender's peer_id (20). The message text
+ * follows.
+ */
 const RELAY_HEAD = 60

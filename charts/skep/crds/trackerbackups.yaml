@@ -66,7 +66,7 @@ spec:
                 - clusterName
               properties:
                 clusterName:
-                  description: A TrackerCluster of the same namespace. Fixed.
+                  description: Name of a TrackerCluster in the same namespace. Immutable.
                   type: string
                   pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                   maxLength: 253
@@ -74,7 +74,7 @@ spec:
                     - rule: self == oldSelf
                       message: spec.clusterName is fixed
                 schedule:
-                  description: "Cron, in UTC. Default: once, now."
+                  description: Backup schedule in cron format, in UTC. If unset, one backup is taken immediately.
                   type: string
                   minLength: 9
                   maxLength: 100
@@ -83,7 +83,8 @@ spec:
                   type: boolean
                   default: false
                 keep:
-                  description: Files kept, 1 to 1000; older ones are deleted after a good one. Default 7.
+                  description: Number of backup files to keep, from 1 to 1000. Older files are deleted after a successful
+                    backup. Defaults to 7.
                   type: integer
                   format: int32
                   default: 7
@@ -94,12 +95,13 @@ spec:
                   type: object
                   properties:
                     claimName:
-                      description: "A claim that is there. Default: one is made, named after the backup."
+                      description: Name of an existing PersistentVolumeClaim. If unset, the operator creates the claim
+                        <name>-backup.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                     size:
-                      description: Of the claim that is made. Default 10Gi.
+                      description: Size of the claim that the operator creates. Defaults to 10Gi.
                       type: string
                       default: 10Gi
                       pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
@@ -158,13 +160,13 @@ spec:
                           - "False"
                           - Unknown
                       reason:
-                        description: One word, for programs.
+                        description: Machine-readable reason for the condition, in CamelCase.
                         type: string
                       message:
-                        description: A sentence, for people.
+                        description: Human-readable details about the condition.
                         type: string
                       lastTransitionTime:
-                        description: "RFC 3339: when `status` last changed."
+                        description: Time at which the condition's status last changed, in RFC 3339 format.
                         type: string
                       observedGeneration:
                         description: The generation of the resource that this was written for.

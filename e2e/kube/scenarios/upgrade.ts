@@ -3,7 +3,7 @@
 // version's own word for which image runs.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { LEVEL } from '../../../tracker/swarm/level.ts'
+import { MAX_CLUSTER_VERSION } from '../../../tracker/swarm/level.ts'
 import type { Outside } from '../outside-link.ts'
 import {
   CLUSTER,
@@ -195,7 +195,7 @@ async function fromRelease(world: World, go: (tag: string, older: string) => Pro
     world,
     'the level rises',
     async () => {},
-    () => levelIs(world, LEVEL),
+    () => levelIs(world, MAX_CLUSTER_VERSION),
   )
 }
 

@@ -1,7 +1,6 @@
-// Tells the links by multicast DNS where this replica is: one responder for each link and family, each with
-// its socket and its timer. Shares port 5353 with the machine's own responder (avahi), which answers for the
-// machine's own names. Refuses: links that the sidecar was not told of; to hold up the rest of it when a
-// socket cannot be had.
+// Advertises this replica by multicast DNS, with one responder, socket and timer per configured link and IP
+// family. It shares port 5353 with the host's own responder (such as Avahi). If a socket cannot be opened, it
+// retries without blocking the rest of the sidecar.
 
 import type { Socket } from 'node:dgram'
 import type { Endpoint } from '@skep/cli/values.ts'
@@ -11,21 +10,24 @@ import type { Facts } from '../facts.ts'
 import { groupsOn, type Link } from '../links.ts'
 import { openLocal } from '../local-socket.ts'
 import { type Advertised, advertisedOf, GROUPS } from './records.ts'
-import { Responder, type Said } from './responder.ts'
+import { type MdnsOutput, Responder } from './responder.ts'
 
-/** RFC 6762 section 11: receivers of old looked whether it had passed a router. */
+/**
+ * IP TTL of 255, which older queriers check to verify that a packet came from the local link (RFC 6762,
+ * section 11).
+ */
 const HOPS = 255
-/** A socket that could not be had is tried again after so long, milliseconds. */
-const AGAIN_MS = 10_000
+/** Retry interval after a socket failed to open. */
+const RETRY_MS = 10_000
 
-class Voice {
+class LinkAdvertiser {
   private readonly link: Link
   private readonly group: Endpoint
   private readonly counts: Counts
   private readonly responder = new Responder(Math.random)
   private socket: Socket | null = null
   private timer: NodeJS.Timeout | undefined
-  private said = ''
+  private current = ''
 
   constructor(link: Link, group: Endpoint, counts: Counts) {
     this.counts = counts
@@ -42,24 +44,24 @@ class Voice {
       })
       this.send([])
     } catch {
-      this.timer = setTimeout(() => this.open(), AGAIN_MS)
+      this.timer = setTimeout(() => this.open(), RETRY_MS)
     }
   }
 
   say(what: Advertised): void {
     const text = JSON.stringify(what)
-    if (text === this.said) return
-    this.said = text
+    if (text === this.current) return
+    this.current = text
     this.send(this.responder.advertise(what, performance.now()))
   }
 
-  /** Sends, and sleeps until there is more to say. */
-  private send(said: readonly Said[]): Promise<unknown> {
+  /** Sends the messages and schedules the responder's next tick. */
+  private send(current: readonly MdnsOutput[]): Promise<unknown> {
     const { socket, group, responder } = this
     if (socket === null) return Promise.resolve()
-    const sent = said.map(({ message, to }) => {
+    const sent = current.map(({ message, to }) => {
       const [port, host] = to === null ? [group.port, group.host] : [to.port, to.address]
-      // Lost datagrams are asked for again, whatever lost them.
+      // Send errors are ignored, because queriers retry.
       return new Promise<void>((done) => socket.send(encodeDns(message), port, host, () => done()))
     })
     clearTimeout(this.timer)
@@ -80,37 +82,37 @@ class Voice {
 }
 
 export class Advertising {
-  /** By link and group, as text. */
-  private readonly voices = new Map<string, Voice>()
+  /** Advertisers by link and group. */
+  private readonly advertisers = new Map<string, LinkAdvertiser>()
   private readonly counts: Counts
 
   constructor(counts: Counts) {
     this.counts = counts
   }
 
-  /** What is true from now on; without facts the replica is away, and says goodbye. */
+  /** Updates the advertisements. Null facts mean that the replica is down, and goodbye packets are sent. */
   serve(links: readonly Link[], facts: Facts | null): void {
-    const before = new Set(this.voices.keys())
+    const before = new Set(this.advertisers.keys())
     for (const link of facts === null ? [] : links) {
       const what = advertisedOf(facts!, link)
       if (what === null) continue
       for (const group of groupsOn(link, GROUPS)) {
         const key = JSON.stringify([link, group.host])
-        const voice = this.voices.get(key) ?? new Voice(link, group, this.counts)
-        this.voices.set(key, voice)
+        const advertiser = this.advertisers.get(key) ?? new LinkAdvertiser(link, group, this.counts)
+        this.advertisers.set(key, advertiser)
         before.delete(key)
-        voice.say(what)
+        advertiser.say(what)
       }
     }
     for (const key of before) {
-      void this.voices.get(key)!.close()
-      this.voices.delete(key)
+      void this.advertisers.get(key)!.close()
+      this.advertisers.delete(key)
     }
   }
 
-  /** Once the links have heard its goodbye. */
+  /** Stops advertising. Resolves once the goodbye packets are sent. */
   async stop(): Promise<void> {
-    await Promise.all([...this.voices.values()].map((voice) => voice.close()))
-    this.voices.clear()
+    await Promise.all([...this.advertisers.values()].map((advertiser) => advertiser.close()))
+    this.advertisers.clear()
   }
 }

@@ -1,26 +1,26 @@
-// Looks for trackers by multicast DNS, as one who only asks (RFC 6762 section 5.1): from a port of its own,
-// so that answers come to it alone, beside whatever responder the machine has. Finds replicas of ours, which
-// say their announce URLs, and trackers of others under BEP 22's name. Works where switches pass on no other
-// groups than those of the link itself. Refuses: to believe more than that somebody on this network said so.
+// Browses for trackers with one-shot multicast DNS queries (RFC 6762, section 5.1). It queries from an
+// ephemeral port, so responses arrive by unicast and do not conflict with the host's responder. It finds Skep
+// replicas, which advertise their announce URLs, and other trackers under a BEP 22 style service name. This
+// also works where switches forward only link-local groups. Responses are not authenticated.
 
 import { randomInt } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
 import { isAnnounceUrl, isClusterId, isName } from '@skep/wire/discovery.ts'
 import { decodeDns, encodeDns, type Question } from '@skep/wire/dns.ts'
-import { type Found, openAsking } from '../asking.ts'
+import { type Found, openQuerySocket } from '../asking.ts'
 import { groupsOn, type Link } from '../links.ts'
 import { Findings, type NamedService } from './findings.ts'
 import { GROUPS, SKEP, TRACKER } from './records.ts'
 
-/** A question that got lost is asked again after so long, milliseconds. */
-const AGAIN_MS = 1000
-/** Others may answer for so long after the last new word, milliseconds. */
+/** Retransmission interval for queries. */
+const RETRANSMIT_MS = 1000
+/** How long to wait for more responses after the last new record. */
 const QUIET_MS = 300
-/** Questions for what is missing still, one after the other. */
-const ROUNDS_MOST = 20
+/** Maximum number of query rounds. */
+const MAX_ROUNDS = 20
 const TYPES = [`${SKEP}.local`, `${TRACKER}.local`]
 
-/** What was found within `timeoutMs`, or until `enough`. Rejects when nothing can be sent on any link. */
+/** Returns the trackers found within `timeoutMs` or until `enough` aborts. Rejects if no link can send. */
 export async function browseLinks(
   links: readonly Link[],
   timeoutMs: number,
@@ -29,17 +29,19 @@ export async function browseLinks(
   const id = randomInt(1, 0x10000)
   const findings = new Findings(TYPES)
   const from = new Set<string>()
-  let news = new AbortController()
+  let newRecord = new AbortController()
   const heard = (bytes: Uint8Array, address: string): void => {
     const message = decodeDns(bytes)
     if (message === null || message.id !== id || !findings.take(message)) return
     from.add(address)
-    news.abort()
+    newRecord.abort()
   }
-  const places = links.flatMap((link) => groupsOn(link, GROUPS).map((group) => ({ link, group })))
-  const opened = await Promise.allSettled(places.map(({ link, group }) => openAsking(link, group, heard)))
+  const targets = links.flatMap((link) => groupsOn(link, GROUPS).map((group) => ({ link, group })))
+  const opened = await Promise.allSettled(
+    targets.map(({ link, group }) => openQuerySocket(link, group, heard)),
+  )
   const sockets = opened.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
-  const ask = (questions: readonly Question[]): void => {
+  const query = (questions: readonly Question[]): void => {
     const rest = { response: false, truncated: false, answers: [], authorities: [], additionals: [] }
     const bytes = encodeDns({ id, questions, ...rest })
     for (const { socket, group } of sockets) socket.send(bytes, group.port, group.host, () => {})
@@ -49,17 +51,17 @@ export async function browseLinks(
     if (sockets.length === 0) throw refused?.reason ?? new Error('no interface has an address')
     const until = performance.now() + timeoutMs
     const services = TYPES.map((name): Question => ({ name, type: 'PTR', unicast: false }))
-    ask(services)
-    for (let round = 0; round < ROUNDS_MOST && !enough.aborted && performance.now() < until; round++) {
+    query(services)
+    for (let round = 0; round < MAX_ROUNDS && !enough.aborted && performance.now() < until; round++) {
       const complete = findings.services().length > 0 && findings.missing().length === 0
-      const longest = Math.min(complete ? QUIET_MS : AGAIN_MS, until - performance.now())
-      news = new AbortController()
-      const signal = AbortSignal.any([news.signal, enough])
+      const longest = Math.min(complete ? QUIET_MS : RETRANSMIT_MS, until - performance.now())
+      newRecord = new AbortController()
+      const signal = AbortSignal.any([newRecord.signal, enough])
       const quiet = await wait(longest, true, { signal }).catch(() => false)
       if (quiet && complete) break
       const missing = findings.missing()
-      if (missing.length > 0) ask(missing)
-      else if (quiet) ask(services)
+      if (missing.length > 0) query(missing)
+      else if (quiet) query(services)
     }
   } finally {
     for (const { socket } of sockets) socket.close()
@@ -67,7 +69,7 @@ export async function browseLinks(
   return foundOf(findings.services(), [...from])
 }
 
-/** Replicas by their clusters; other trackers one by one, with '' for the cluster. */
+/** Groups Skep replicas by cluster. Other trackers are returned individually, with an empty cluster ID. */
 export function foundOf(services: readonly NamedService[], from: readonly string[]): Found[] {
   const clusters = new Map<string, { members: Set<string>; urls: Set<string> }>()
   const others: Found[] = []

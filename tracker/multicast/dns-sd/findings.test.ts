@@ -1,4 +1,4 @@
-// What is made of others' words by multicast DNS: services, replicas of clusters, trackers of others.
+// Tests how multicast DNS responses are assembled into services, clusters and third-party trackers.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,7 +8,7 @@ import { Findings } from './findings.ts'
 import { type Advertised, recordsOf } from './records.ts'
 
 const TYPES = ['_skep._tcp.local', '_bittorrent-tracker._udp.local']
-const said = (answers: readonly DnsRecord[]): DnsMessage => ({
+const response = (answers: readonly DnsRecord[]): DnsMessage => ({
   ...{ id: 1, response: true, truncated: false, questions: [], authorities: [], additionals: [] },
   answers,
 })
@@ -20,25 +20,25 @@ const replica = (name: string, texts: readonly string[], address = '10.0.0.1'): 
   services: [{ type: '_bittorrent-tracker._udp', port: 6969, texts }],
 })
 
-test('what is not said yet is asked for, until it is known where a service is', () => {
+test('missing records are queried until the service is resolved', () => {
   const findings = new Findings(TYPES)
   const records = recordsOf(replica('R1', ['a=1', 'A=2']))
   const some = (...types: string[]): DnsRecord[] => records.filter(({ type }) => types.includes(type))
   const missing = (): string[] => findings.missing().map(({ name, type }) => `${name} ${type}`)
-  assert.ok(findings.take(said(some('PTR'))))
+  assert.ok(findings.take(response(some('PTR'))))
   const name = 'R1._bittorrent-tracker._udp.local'
   assert.deepEqual(missing(), [`${name} SRV`, `${name} TXT`])
-  findings.take(said(some('SRV', 'TXT')))
+  findings.take(response(some('SRV', 'TXT')))
   assert.deepEqual([missing(), findings.services()], [['r1.local A', 'r1.local AAAA'], []])
-  findings.take(said(some('A')))
+  findings.take(response(some('A')))
   assert.deepEqual(missing(), [])
   const [found] = findings.services()
   assert.deepEqual([found!.instance, found!.port, found!.addresses], ['R1', 6969, ['10.0.0.1']])
   assert.deepEqual([...found!.texts], [['a', '1']], 'of one key the first text counts')
-  assert.equal(findings.take(said(records)), false, 'nothing new')
+  assert.equal(findings.take(response(records)), false, 'nothing new')
 })
 
-test('replicas are put together by cluster; other trackers stand alone; what a terminal must not see is no name', () => {
+test('replicas are grouped by cluster, other trackers are listed alone, and control characters are filtered', () => {
   const findings = new Findings(TYPES)
   const own = (name: string, address: string): string[] => [
     ...[`cluster=${CLUSTER}`, `name=${name}`, `udp=udp://${address}:6969/announce`],
@@ -49,7 +49,7 @@ test('replicas are put together by cluster; other trackers stand alone; what a t
     replica('R2', own('r2', '10.0.0.2'), '10.0.0.2'),
     replica('Other\u001b[2J', ['cluster=none'], '10.0.0.3'),
   ])
-    findings.take(said(recordsOf(what)))
+    findings.take(response(recordsOf(what)))
   const from = ['10.0.0.9']
   assert.deepEqual(foundOf(findings.services(), from), [
     {
@@ -63,8 +63,8 @@ test('replicas are put together by cluster; other trackers stand alone; what a t
   ])
 })
 
-test('who says more than there is room for makes nothing grow', () => {
+test('the number of stored records is bounded', () => {
   const findings = new Findings(TYPES)
-  for (let i = 0; i < 300; i++) findings.take(said(recordsOf(replica(`R${i}`, [`n=${i}`]))))
+  for (let i = 0; i < 300; i++) findings.take(response(recordsOf(replica(`R${i}`, [`n=${i}`]))))
   assert.ok(findings.services().length < 300)
 })

@@ -1,5 +1,5 @@
-// What others say by multicast DNS, put together: services, each with its address, port and texts; and what
-// must be asked still. Refuses: more than so many records, since whoever is on the link can send any.
+// Assembles multicast DNS records into resolved services and determines which records still have to be
+// queried. The number of records is bounded, since any host on the link can send them.
 
 import {
   type DnsMessage,
@@ -12,16 +12,16 @@ import {
 import { sameRecord } from './records.ts'
 
 export type NamedService = {
-  /** Such as _skep._tcp.local. */
+  /** Service type, such as _skep._tcp.local. */
   readonly type: string
   readonly instance: string
   readonly port: number
   readonly addresses: readonly string[]
-  /** By key; of texts with the same key the first one counts. */
+  /** TXT attributes by key. If a key repeats, the first value wins. */
   readonly texts: ReadonlyMap<string, string>
 }
 
-const RECORDS_MOST = 1024
+const MAX_RECORDS = 1024
 
 export class Findings {
   private readonly types: readonly string[]
@@ -31,7 +31,7 @@ export class Findings {
     this.types = types
   }
 
-  /** True: something new was in it. */
+  /** Stores a response's records. Returns true if any of them was new. */
   take({ response, answers, additionals }: DnsMessage): boolean {
     if (!response) return false
     const before = this.records.length
@@ -39,35 +39,35 @@ export class Findings {
       if (
         ['PTR', 'SRV', 'TXT', 'A', 'AAAA'].includes(record.type) &&
         record.ttlSeconds > 0 &&
-        this.records.length < RECORDS_MOST &&
+        this.records.length < MAX_RECORDS &&
         !this.records.some((known) => sameRecord(known, record))
       )
         this.records.push(record)
     return this.records.length > before
   }
 
-  /** What nobody has said yet of the services that are known by name. */
+  /** Returns the questions needed to resolve the known service instances. */
   missing(): Question[] {
-    const ask = (name: string, type: string): Question => ({ name, type, unicast: false })
+    const question = (name: string, type: string): Question => ({ name, type, unicast: false })
     return this.instances().flatMap(({ target }) => {
-      const [place] = this.of('SRV', target)
-      if (place === undefined) return [ask(target, 'SRV'), ask(target, 'TXT')]
-      return this.addressesOf(place.target).length > 0
+      const [srv] = this.of('SRV', target)
+      if (srv === undefined) return [question(target, 'SRV'), question(target, 'TXT')]
+      return this.addressesOf(srv.target).length > 0
         ? []
-        : [ask(place.target, 'A'), ask(place.target, 'AAAA')]
+        : [question(srv.target, 'A'), question(srv.target, 'AAAA')]
     })
   }
 
-  /** Those of which it is known where they are. */
+  /** Returns the services whose port and address are known. */
   services(): NamedService[] {
     return this.instances().flatMap(({ name: type, target }) => {
-      const [place] = this.of('SRV', target)
-      const addresses = place === undefined ? [] : this.addressesOf(place.target)
+      const [srv] = this.of('SRV', target)
+      const addresses = srv === undefined ? [] : this.addressesOf(srv.target)
       if (addresses.length === 0) return []
       const strings = this.of('TXT', target).flatMap((record) => record.strings)
       const texts = strings.map((text) => text.split(/=(.*)/s) as [string, string?])
       return {
-        ...{ type, port: place!.port, addresses },
+        ...{ type, port: srv!.port, addresses },
         instance: labelsOf(target)[0] ?? '',
         texts: new Map(texts.toReversed().map(([key, value]) => [key.toLowerCase(), value ?? ''])),
       }

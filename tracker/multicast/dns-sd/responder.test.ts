@@ -1,5 +1,5 @@
-// The responder's life as text: what it hears and says, and when. Messages are short lines, so that a case
-// reads like a conversation.
+// Data-driven tests of the mDNS responder. Each case lists the received and sent messages, with their times,
+// in a compact text format.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,7 +7,7 @@ import { runCases } from '@skep/testing/datadriven.ts'
 import { Random } from '@skep/testing/random.ts'
 import { type DnsMessage, type DnsRecord, decodeDns, encodeDns, type Question } from '@skep/wire/dns.ts'
 import type { Advertised } from './records.ts'
-import { Responder, type Said } from './responder.ts'
+import { type MdnsOutput, Responder } from './responder.ts'
 
 const replica = (name: string, port = 8168): Advertised => ({
   instance: name,
@@ -28,23 +28,26 @@ const recordLine = (record: DnsRecord): string => {
   return `${record.name} ${record.type} ${dataOf(record)} (${kept}${record.flush ? ', mine alone' : ''})`
 }
 
-/** As it would go over the wire. */
-function show({ message, to }: Said): string[] {
+/** Formats an outgoing message, after checking that its wire encoding can be decoded. */
+function show({ message, to }: MdnsOutput): string[] {
   const sent = decodeDns(encodeDns(message))
   assert.ok(sent !== null)
   const lines = (what: string, records: readonly DnsRecord[]): string[] =>
     records.map((record) => `  ${what}${recordLine(record)}`)
-  const asked = message.questions.map(({ name, type }) => `  ${name} ${type}?`)
+  const query = message.questions.map(({ name, type }) => `  ${name} ${type}?`)
   return [
     `${to === null ? 'to all' : `to ${to.address}:${to.port}`}${message.id === 0 ? '' : ` #${message.id}`}`,
-    ...asked,
+    ...query,
     ...lines('', message.answers),
     ...lines('would have ', message.authorities),
     ...lines('besides ', message.additionals),
   ]
 }
 
-/** `NAME TYPE?`, with `!` for a unicast answer; `NAME TYPE DATA`; `would have NAME TYPE DATA`. */
+/**
+ * Parses a message. Lines are `NAME TYPE?` (a question; append `!` for a unicast response), `NAME TYPE DATA`
+ * (an answer) or `would have NAME TYPE DATA` (a probe's authority record).
+ */
 function read(text: string): DnsMessage {
   const questions: Question[] = []
   const answers: DnsRecord[] = []
@@ -53,8 +56,8 @@ function read(text: string): DnsMessage {
   for (const line of text.split('\n').filter((one) => one !== '')) {
     const probe = line.startsWith('would have ')
     const [name, type, ...data] = line.replace('would have ', '').replace('known ', '').split(' ')
-    const asked = /^(\w+)\?(!?)$/.exec(type!)
-    if (asked !== null) questions.push({ name: name!, type: asked[1]!, unicast: asked[2] === '!' })
+    const query = /^(\w+)\?(!?)$/.exec(type!)
+    if (query !== null) questions.push({ name: name!, type: query[1]!, unicast: query[2] === '!' })
     else {
       const head = { name: name!, ttlSeconds: 4500, flush: false }
       const record: DnsRecord =
@@ -71,14 +74,14 @@ function read(text: string): DnsMessage {
   return { id: 7, response, truncated: false, questions, answers, authorities, additionals: [] }
 }
 
-test('names are asked for, said, defended, given up; questions are answered as they are asked', async () => {
+test('probes, announces, defends and releases names, and responds to queries', async () => {
   let responder = new Responder(() => 0.5)
   let now = 0
   const run = (until: number): string[] => {
     const lines: string[] = []
     for (; responder.nextMs <= until; ) {
       now = Math.max(now, responder.nextMs)
-      for (const said of responder.tick(now)) lines.push(`${now} ms ${show(said).join('\n')}`)
+      for (const output of responder.tick(now)) lines.push(`${now} ms ${show(output).join('\n')}`)
     }
     now = until
     return lines
@@ -89,7 +92,7 @@ test('names are asked for, said, defended, given up; questions are answered as t
       responder = new Responder(() => 0.5)
       now = 0
     }
-    const said =
+    const output =
       command === 'leave'
         ? responder.advertise(null, now)
         : command === 'hear'
@@ -100,16 +103,16 @@ test('names are asked for, said, defended, given up; questions are answered as t
           : words[0] === undefined
             ? []
             : responder.advertise(replica(words[0], Number(options.get('port') ?? 8168)), now)
-    return [...said.map((one) => `${now} ms ${show(one).join('\n')}`), ...run(now + more)].join('\n')
+    return [...output.map((one) => `${now} ms ${show(one).join('\n')}`), ...run(now + more)].join('\n')
   })
 })
 
-test('a flood of questions and false claims makes nothing grow, and ends with the names said again', () => {
+test('output stays bounded under a flood of queries and conflicts, and the responder recovers', () => {
   const random = new Random(7)
   const responder = new Responder(() => random.unit())
   responder.advertise(replica('R1'), 0)
   let now = 0
-  let said = 0
+  let output = 0
   const texts = [
     '_skep._tcp.local PTR?',
     'r1.local ANY?!',
@@ -119,13 +122,13 @@ test('a flood of questions and false claims makes nothing grow, and ends with th
   ]
   for (let i = 0; i < 20_000; i++, now += 1) {
     const port = random.chance(0.2) ? 4000 : 5353
-    said += responder.take({ message: read(random.pick(texts)), address: '10.0.0.9', port }, now).length
-    if (responder.nextMs <= now) said += responder.tick(now).length
+    output += responder.take({ message: read(random.pick(texts)), address: '10.0.0.9', port }, now).length
+    if (responder.nextMs <= now) output += responder.tick(now).length
   }
-  // Twenty seconds: at most fifty answers by unicast in each, and some to the group.
-  assert.ok(said < 20 * 60, `${said} messages`)
+  // Over twenty seconds: at most fifty unicast responses per second, plus some multicast ones.
+  assert.ok(output < 20 * 60, `${output} messages`)
   for (; responder.nextMs < Number.POSITIVE_INFINITY; now = Math.max(now, responder.nextMs))
     responder.tick(now)
-  const asked = { message: read('_skep._tcp.local PTR?'), address: '10.0.0.9', port: 4000 }
-  assert.equal(responder.take(asked, now + 2000).length, 1)
+  const query = { message: read('_skep._tcp.local PTR?'), address: '10.0.0.9', port: 4000 }
+  assert.equal(responder.take(query, now + 2000).length, 1)
 })

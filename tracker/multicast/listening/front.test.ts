@@ -1,5 +1,5 @@
-// Local clients behind one front: what the cluster is asked, what comes back to whom, and what becomes of
-// silence. The cluster is one that takes the last connection ID it gave, and is silent to others.
+// Tests the local BEP 15 proxy: request forwarding, response routing and retransmission. The fake cluster
+// ignores requests that do not use its latest connection ID.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -22,17 +22,19 @@ const announce = (transactionId: number, connectionId = 5n): Uint8Array =>
   })
 const connect = (transactionId: number): Uint8Array => encodeRequest({ kind: 'connect', transactionId })
 
-/** A cluster that knows one connection ID at a time, and may be silent. */
+/**
+ * Creates a proxy and a fake cluster that accepts one connection ID at a time and can be made unresponsive.
+ */
 function world() {
   let drawn = 100
   const front = new Front(() => drawn++)
   const cluster = { id: 1n, silent: false, asked: [] as string[] }
-  /** What the cluster makes of it, and what reaches clients in the end. */
-  const pass = (sent: readonly Sent[], now: number): string[] =>
+  /** Delivers datagrams to the cluster, and returns the responses that reach clients. */
+  const deliver = (sent: readonly Sent[], now: number): string[] =>
     sent.flatMap(({ to, bytes }) => {
       if (to !== null) {
-        const answer = decodeAnswer(bytes, 4)
-        return answer.kind === 'refused' ? [] : [`${to}: ${answer.kind} ${answer.transactionId}`]
+        const response = decodeAnswer(bytes, 4)
+        return response.kind === 'refused' ? [] : [`${to}: ${response.kind} ${response.transactionId}`]
       }
       const request = decodeRequest(bytes)
       assert.ok(request.kind !== 'refused')
@@ -40,27 +42,27 @@ function world() {
       const { transactionId } = request
       if (cluster.silent) return []
       if (request.kind !== 'connect' && request.connectionId !== cluster.id) return []
-      const answer: Answer =
+      const response: Answer =
         request.kind === 'connect'
           ? { kind: 'connect', transactionId, connectionId: cluster.id }
           : { kind: 'announce', transactionId, intervalSeconds: 60, seeders: 1, leechers: 2, peers: [] }
-      return pass(front.takeAnswer(encodeAnswer(answer, 4), now), now)
+      return deliver(front.takeAnswer(encodeAnswer(response, 4), now), now)
     })
   return {
     ...{ front, cluster },
-    ask: (client: string, request: Uint8Array, now = 0) => pass(front.take(client, request, now), now),
-    /** Up to then, a quarter of a second at a time. */
+    ask: (client: string, request: Uint8Array, now = 0) => deliver(front.take(client, request, now), now),
+    /** Advances time in steps of 250 ms. */
     wait: (from: number, until: number): string[] => {
       const heard: string[] = []
       for (let now = from; now <= until; now += 250)
-        heard.push(...pass(front.tick(now), now).map((line) => `${now} ms ${line}`))
+        heard.push(...deliver(front.tick(now), now).map((line) => `${now} ms ${line}`))
       return heard
     },
     asked: () => cluster.asked.splice(0).join(' '),
   }
 }
 
-test('clients with the same transaction get their own answers, by one connection to the cluster', () => {
+test('clients with the same transaction ID get their own responses over one upstream connection', () => {
   const w = world()
   assert.deepEqual(w.ask('a', connect(1)), ['a: connect 1'])
   assert.deepEqual(w.ask('a', announce(2)), ['a: announce 2'])
@@ -73,7 +75,7 @@ test('clients with the same transaction get their own answers, by one connection
   assert.equal(w.front.size, 0)
 })
 
-test('a request that gets lost is asked again for clients that never repeat, and answered once', () => {
+test('a lost request is retransmitted for the client and answered once', () => {
   const w = world()
   w.cluster.silent = true
   assert.deepEqual(w.ask('a', announce(2)), [])
@@ -84,7 +86,7 @@ test('a request that gets lost is asked again for clients that never repeat, and
   assert.deepEqual([w.front.size, w.front.silentSinceMs], [0, null])
 })
 
-test('an ID that the cluster no longer takes costs a second, not the answer', () => {
+test('a rejected connection ID is renewed and delays the response by one second', () => {
   const w = world()
   w.ask('a', announce(2))
   w.cluster.id = 2n
@@ -92,7 +94,7 @@ test('an ID that the cluster no longer takes costs a second, not the answer', ()
   assert.deepEqual(w.wait(10_250, 12_000), ['11000 ms a: announce 3'])
 })
 
-test("a client's own repeat is no second request", () => {
+test('a retransmission by the client does not create a second request', () => {
   const w = world()
   w.cluster.silent = true
   w.ask('a', announce(2))
@@ -102,7 +104,7 @@ test("a client's own repeat is no second request", () => {
   assert.deepEqual(w.wait(250, 3000), ['1000 ms a: announce 2'])
 })
 
-test('who waits is asked for anew in another place', () => {
+test('pending requests are resent after switching to another upstream', () => {
   const w = world()
   w.ask('a', announce(1))
   w.cluster.silent = true
@@ -111,14 +113,14 @@ test('who waits is asked for anew in another place', () => {
   Object.assign(w.cluster, { silent: false, id: 7n })
   const sent = w.front.turnElsewhere(4000)
   assert.equal(sent.length, 1)
-  const answer = encodeAnswer(
+  const response = encodeAnswer(
     { kind: 'connect', transactionId: decodeTransaction(sent[0]!), connectionId: 7n },
     4,
   )
-  assert.equal(w.front.takeAnswer(answer, 4000).length, 1)
+  assert.equal(w.front.takeAnswer(response, 4000).length, 1)
 })
 
-test('what no client waits for any more is forgotten, and a flood finds an end', () => {
+test('pending requests are bounded and expire', () => {
   const w = world()
   w.cluster.silent = true
   for (let i = 0; i < 5000; i++) w.ask(`client ${i}`, announce(i))
@@ -129,7 +131,7 @@ test('what no client waits for any more is forgotten, and a flood finds an end',
   assert.ok(w.asked().split(' ').length < 20, 'one connect for all of them at a time')
 })
 
-test('what is no request or no answer changes nothing', () => {
+test('malformed requests and responses are ignored', () => {
   const w = world()
   const odd = announce(3)
   odd[11] = 9

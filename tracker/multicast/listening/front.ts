@@ -1,8 +1,7 @@
-// What clients on this machine ask by BEP 15, asked of the cluster for them: who answers there need not be
-// whom they asked, which some clients cannot bear. Pure: bytes and times come in, bytes to send go out.
-// Connection IDs of the cluster are kept here, so a client never sees one run out. Repeats what gets no
-// answer, since some clients never do. Refuses: to answer by itself, but for connects; more requests than it
-// has room for.
+// BEP 15 proxy for clients on this machine. Some clients drop responses from an address other than the one
+// they sent to, which is always the case with multicast. The proxy answers connect requests itself, keeps the
+// cluster's connection ID, and forwards announces and scrapes. It also retransmits, since some clients never
+// do. It does no I/O: datagrams and the time are passed in, and datagrams to send are returned.
 
 import { randomInt } from 'node:crypto'
 import {
@@ -16,47 +15,49 @@ import {
   SCRAPE,
 } from '@skep/wire/udp-tracker.ts'
 
-/** Requests that wait for the cluster. */
-const WAITING_MOST = 1024
-/** Clients wait for up to a minute. */
-const PATIENCE_MS = 60_000
-/** Repeats: after this, and then each time after twice as long, up to the longest. */
-const REPEAT_MS = 1000
-const REPEAT_MOST_MS = 8000
-/** A cluster takes an ID for two minutes at least (BEP 15 gives it one). */
+/** Maximum number of pending requests. */
+const MAX_PENDING = 1024
+/** How long a request stays pending. Clients wait for up to a minute. */
+const PENDING_TIMEOUT_MS = 60_000
+/** Retransmission backoff, which doubles from the initial to the maximum delay. */
+const INITIAL_RETRY_MS = 1000
+const MAX_RETRY_MS = 8000
+/**
+ * How long a connection ID is used. BEP 15 allows clients one minute, and the cluster accepts at least two.
+ */
 const ID_MS = 50_000
-/** Requests of BEP 15 with all options that clients add. */
-const REQUEST_MOST_BYTES = 2048
-/** Who asks from this machine has nothing to prove: any ID is taken, and this one given. */
+/** Maximum request size, with room for all options that clients add. */
+const MAX_REQUEST_BYTES = 2048
+/** The connection ID given to local clients. They need not prove their address, so any ID is accepted. */
 const LOCAL_ID = 0x736b_6570n
 
 export type Sent = { readonly to: string | null; readonly bytes: Uint8Array }
 
-type Waiting = {
+type PendingRequest = {
   readonly client: string
   readonly transaction: number
   readonly bytes: Uint8Array
   readonly sinceMs: number
-  /** Null: it waits for a connection ID. */
+  /** When the request was last sent, or null while it waits for a connection ID. */
   askedMs: number | null
   tries: number
 }
 
 export class Front {
-  /** By the transaction under which the cluster is asked. */
-  private readonly waiting = new Map<number, Waiting>()
-  /** The same by who asked: a client's own repeat is no second request. */
-  private readonly asked = new Map<string, number>()
+  /** Pending requests by upstream transaction ID. */
+  private readonly waiting = new Map<number, PendingRequest>()
+  /** Upstream transaction IDs by client and client transaction ID, to detect retransmissions. */
+  private readonly byClient = new Map<string, number>()
   private id: { readonly value: bigint; readonly atMs: number } | null = null
   private connecting: { readonly transaction: number; readonly atMs: number; readonly tries: number } | null =
     null
   private readonly draw: () => number
-  /** Dropped for want of room. */
+  /** Number of requests dropped because too many were pending. */
   tooMany = 0
-  /** Since when requests have been waiting without any answer; null: none is. */
+  /** Time since which requests have been pending without any response, or null if none is pending. */
   silentSinceMs: number | null = null
 
-  /** `draw`: transactions, 32 bits each, that strangers cannot guess. */
+  /** `draw` returns unpredictable 32-bit transaction IDs. */
   constructor(draw: () => number = () => randomInt(2 ** 32)) {
     this.draw = draw
   }
@@ -65,7 +66,7 @@ export class Front {
     return this.waiting.size
   }
 
-  /** Another place is asked from now on: its connection IDs are others. */
+  /** Resets the connection ID after the upstream changes, and reconnects for the pending requests. */
   turnElsewhere(nowMs: number): Sent[] {
     this.id = this.connecting = null
     this.silentSinceMs = this.waiting.size > 0 ? nowMs : null
@@ -73,9 +74,9 @@ export class Front {
     return this.waiting.size > 0 ? this.connect(nowMs) : []
   }
 
-  /** A client asks; `client` is any text that names its address and port. */
+  /** Handles a client's request. `client` is any string that identifies its address and port. */
   take(client: string, request: Uint8Array, nowMs: number): Sent[] {
-    if (request.length < CONNECT_BYTES || request.length > REQUEST_MOST_BYTES) return []
+    if (request.length < CONNECT_BYTES || request.length > MAX_REQUEST_BYTES) return []
     const view = viewOf(request)
     const action = view.getUint32(8)
     const transaction = view.getUint32(12)
@@ -90,15 +91,15 @@ export class Front {
     }
     if (action !== ANNOUNCE && action !== SCRAPE) return []
     const who = `${client} ${transaction}`
-    const before = this.asked.get(who)
-    if (before !== undefined) return this.repeat(before, this.waiting.get(before)!, nowMs)
-    if (this.waiting.size >= WAITING_MOST) {
+    const before = this.byClient.get(who)
+    if (before !== undefined) return this.retransmit(before, this.waiting.get(before)!, nowMs)
+    if (this.waiting.size >= MAX_PENDING) {
       this.tooMany++
       return []
     }
-    let drawn = this.draw()
-    while (this.waiting.has(drawn)) drawn = this.draw()
-    const one: Waiting = {
+    let upstreamId = this.draw()
+    while (this.waiting.has(upstreamId)) upstreamId = this.draw()
+    const one: PendingRequest = {
       client,
       transaction,
       bytes: request.slice(),
@@ -106,24 +107,24 @@ export class Front {
       askedMs: null,
       tries: 0,
     }
-    this.waiting.set(drawn, one)
-    this.asked.set(who, drawn)
+    this.waiting.set(upstreamId, one)
+    this.byClient.set(who, upstreamId)
     this.silentSinceMs ??= nowMs
-    return this.ask(drawn, one, nowMs)
+    return this.forward(upstreamId, one, nowMs)
   }
 
-  /** Something came back from the cluster. */
-  takeAnswer(answer: Uint8Array, nowMs: number): Sent[] {
-    if (answer.length < 8) return []
-    const view = viewOf(answer)
+  /** Handles a datagram from the cluster. */
+  takeAnswer(response: Uint8Array, nowMs: number): Sent[] {
+    if (response.length < 8) return []
+    const view = viewOf(response)
     const action = view.getUint32(0)
     const transaction = view.getUint32(4)
     if (action === CONNECT) {
-      if (this.connecting?.transaction !== transaction || answer.length < CONNECT_BYTES) return []
+      if (this.connecting?.transaction !== transaction || response.length < CONNECT_BYTES) return []
       this.connecting = null
       this.id = { value: view.getBigUint64(8), atMs: nowMs }
-      return Array.from(this.waiting).flatMap(([drawn, one]) =>
-        one.askedMs === null ? this.ask(drawn, one, nowMs) : [],
+      return Array.from(this.waiting).flatMap(([upstreamId, one]) =>
+        one.askedMs === null ? this.forward(upstreamId, one, nowMs) : [],
       )
     }
     const one = this.waiting.get(transaction)
@@ -131,37 +132,37 @@ export class Front {
     if (action !== ERROR && action !== viewOf(one.bytes).getUint32(8)) return []
     this.forget(transaction, one)
     this.silentSinceMs = this.waiting.size > 0 ? nowMs : null
-    const bytes = answer.slice()
+    const bytes = response.slice()
     viewOf(bytes).setUint32(4, one.transaction)
     return [{ to: one.client, bytes }]
   }
 
-  /** To be called some times a second while `size` is not 0. */
+  /** Retransmits and expires requests. Call it several times per second while `size` is not 0. */
   tick(nowMs: number): Sent[] {
     const sent: Sent[] = []
     if (this.connecting !== null && nowMs - this.connecting.atMs >= pauseAfter(this.connecting.tries))
       sent.push(...this.connect(nowMs))
-    for (const [drawn, one] of this.waiting)
-      if (nowMs - one.sinceMs > PATIENCE_MS) this.forget(drawn, one)
+    for (const [upstreamId, one] of this.waiting)
+      if (nowMs - one.sinceMs > PENDING_TIMEOUT_MS) this.forget(upstreamId, one)
       else if (one.askedMs !== null && nowMs - one.askedMs >= pauseAfter(one.tries))
-        sent.push(...this.repeat(drawn, one, nowMs))
+        sent.push(...this.retransmit(upstreamId, one, nowMs))
     if (this.waiting.size === 0) this.connecting = this.silentSinceMs = null
     return sent
   }
 
-  private forget(drawn: number, one: Waiting): void {
-    this.waiting.delete(drawn)
-    this.asked.delete(`${one.client} ${one.transaction}`)
+  private forget(upstreamId: number, one: PendingRequest): void {
+    this.waiting.delete(upstreamId)
+    this.byClient.delete(`${one.client} ${one.transaction}`)
   }
 
-  /** Silence may mean that the ID is no longer good: a new one is asked for first. */
-  private repeat(drawn: number, one: Waiting, nowMs: number): Sent[] {
+  /** Retransmits a request. The timeout may be due to an expired connection ID, so that is renewed first. */
+  private retransmit(upstreamId: number, one: PendingRequest, nowMs: number): Sent[] {
     if (one.askedMs === null) return []
     if (this.id !== null && this.id.atMs <= one.askedMs) this.id = null
-    return this.ask(drawn, one, nowMs)
+    return this.forward(upstreamId, one, nowMs)
   }
 
-  private ask(drawn: number, one: Waiting, nowMs: number): Sent[] {
+  private forward(upstreamId: number, one: PendingRequest, nowMs: number): Sent[] {
     if (this.id === null || nowMs - this.id.atMs > ID_MS) {
       one.askedMs = null
       return this.connecting === null ? this.connect(nowMs) : []
@@ -171,7 +172,7 @@ export class Front {
     const bytes = one.bytes.slice()
     const view = viewOf(bytes)
     view.setBigUint64(0, this.id.value)
-    view.setUint32(12, drawn)
+    view.setUint32(12, upstreamId)
     return [{ to: null, bytes }]
   }
 
@@ -182,6 +183,6 @@ export class Front {
   }
 }
 
-const pauseAfter = (tries: number): number => Math.min(REPEAT_MS * 2 ** (tries - 1), REPEAT_MOST_MS)
+const pauseAfter = (tries: number): number => Math.min(INITIAL_RETRY_MS * 2 ** (tries - 1), MAX_RETRY_MS)
 
 const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)

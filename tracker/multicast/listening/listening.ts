@@ -1,28 +1,28 @@
-// `skep multicast --listen`: a tracker's address on this machine for clients that drop answers from any other
-// than the one they asked. Asks the group on the first link there is; where that is silent, looks for
-// trackers in every other way, and asks the first one found by unicast. Refuses: clients of other machines,
-// which would all be peers with this one's address; keys, folders, replicas.
+// Implements `skep multicast --listen`: a loopback tracker address for clients that drop responses from an
+// address other than the one they sent to. Requests go to the multicast group on the first suitable link. If
+// the group does not respond, it runs discovery and uses the first tracker found by unicast. It needs no key
+// or replica. It serves only local clients, because remote ones would all appear with this machine's address.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import type { Logger } from '@skep/cli/log.ts'
 import { type Endpoint, endpointOf, endpointText } from '@skep/cli/values.ts'
-import { openAsking } from '../asking.ts'
+import { openQuerySocket } from '../asking.ts'
 import { groupsOn, type Link, watchLinks } from '../links.ts'
-import { lookEverywhere } from '../looking.ts'
+import { discoverTrackers } from '../looking.ts'
 import type { MulticastConfig } from '../options.ts'
 import { Front, type Sent } from './front.ts'
 
 const TICK_MS = 250
-/** An election takes less: after such a silence the group may not reach anybody, milliseconds. */
+/** Fall back after this long without a response. An election takes less time. */
 const SILENT_MS = 4000
-/** One look for other ways, and between two, milliseconds. */
-const LOOK_MS = 5000
-const LOOK_AGAIN_MS = 30_000
+/** Timeout of a discovery attempt, and the minimum interval between attempts. */
+const DISCOVERY_TIMEOUT_MS = 5000
+const DISCOVERY_INTERVAL_MS = 30_000
 
 type Parts = Pick<MulticastConfig, 'interfaces' | 'group' | 'group6' | 'listen'>
 
-/** One address for clients. */
+/** One listen address for local clients. */
 class LocalTracker {
   readonly at: Endpoint
   private readonly parts: Parts
@@ -31,11 +31,11 @@ class LocalTracker {
   private readonly clients: Socket
   private links: readonly Link[] = []
   private group: Endpoint | null = null
-  /** Asked instead of the group; null: the group. */
-  private instead: Endpoint | null = null
+  /** The unicast tracker used instead of the group, or null if the group is used. */
+  private unicastTarget: Endpoint | null = null
   private cluster: Socket | null = null
   private timer: NodeJS.Timeout | undefined
-  private lookedMs = Number.NEGATIVE_INFINITY
+  private lastDiscoveryMs = Number.NEGATIVE_INFINITY
   private stopped = false
 
   constructor(at: Endpoint, parts: Parts, log: Logger) {
@@ -45,35 +45,35 @@ class LocalTracker {
     this.clients = createSocket(at.host.includes(':') ? 'udp6' : 'udp4')
   }
 
-  /** Rejects when somebody else has the port. */
+  /** Binds the client socket. Rejects if the port is in use. */
   async open(): Promise<void> {
     this.clients.on('message', (bytes, { address, port }) => {
       this.send(this.front.take(endpointText({ host: address, port }), bytes, performance.now()))
     })
     this.clients.bind(this.at.port, this.at.host)
     await once(this.clients, 'listening')
-    // What comes later is of single datagrams: a client that has gone.
+    // Later errors affect single datagrams, for example to a client that has exited.
     this.clients.on('error', () => {})
   }
 
-  /** Its way to the cluster begins at the first link that speaks its family. */
+  /** Reopens the upstream socket on the first link that has the listen address's IP family. */
   async use(links: readonly Link[]): Promise<void> {
     this.links = links
     const v6 = this.at.host.includes(':')
-    const ways = links.flatMap((link) =>
+    const routes = links.flatMap((link) =>
       groupsOn(link, this.parts).flatMap((group) =>
         group.host.includes(':') === v6 ? [{ link, group }] : [],
       ),
     )
     this.cluster?.close()
-    this.cluster = this.group = this.instead = null
-    const way = ways[0]
-    if (way === undefined) return
-    const opened = await openAsking(way.link, way.group, (bytes) => {
+    this.cluster = this.group = this.unicastTarget = null
+    const route = routes[0]
+    if (route === undefined) return
+    const opened = await openQuerySocket(route.link, route.group, (bytes) => {
       this.send(this.front.takeAnswer(bytes, performance.now()))
     }).catch(() => null)
     if (opened === null) return
-    // Told of other links meanwhile, or stopped.
+    // The links changed or the tracker stopped while the socket was opening.
     if (this.links !== links || this.stopped) {
       opened.socket.close()
       return
@@ -84,11 +84,11 @@ class LocalTracker {
   }
 
   private send(sent: readonly Sent[]): void {
-    const place = this.instead ?? this.group
+    const upstream = this.unicastTarget ?? this.group
     for (const { to, bytes } of sent) {
       const client = to === null ? null : endpointOf(to)
       if (client !== null) this.clients.send(bytes, client.port, client.host, () => {})
-      else if (place !== null) this.cluster?.send(bytes, place.port, place.host, () => {})
+      else if (upstream !== null) this.cluster?.send(bytes, upstream.port, upstream.host, () => {})
     }
     if (this.front.size > 0) this.timer ??= setInterval(() => this.tick(), TICK_MS)
   }
@@ -103,27 +103,28 @@ class LocalTracker {
     }
     const { silentSinceMs } = this.front
     if (silentSinceMs === null || now - silentSinceMs < SILENT_MS) return
-    if (this.instead !== null) this.turn(null)
-    else if (now - this.lookedMs > LOOK_AGAIN_MS) void this.look(now)
+    if (this.unicastTarget !== null) this.switchTo(null)
+    else if (now - this.lastDiscoveryMs > DISCOVERY_INTERVAL_MS) void this.discover(now)
   }
 
-  private async look(now: number): Promise<void> {
-    this.lookedMs = now
-    const found = await lookEverywhere(this.links, this.parts, LOOK_MS).catch(() => [])
+  private async discover(now: number): Promise<void> {
+    this.lastDiscoveryMs = now
+    const found = await discoverTrackers(this.links, this.parts, DISCOVERY_TIMEOUT_MS).catch(() => [])
     const v6 = this.at.host.includes(':')
-    const places = found
+    const endpoints = found
       .flatMap(({ announceList }) => announceList.flat())
       .filter((url) => url.startsWith('udp://'))
       .flatMap((url) => endpointOf(new URL(url).host) ?? [])
       .filter(({ host }) => host.includes(':') === v6)
-    // The group may have answered meanwhile.
-    if (!this.stopped && places[0] !== undefined && this.front.silentSinceMs !== null) this.turn(places[0])
+    // The group may have responded in the meantime.
+    if (!this.stopped && endpoints[0] !== undefined && this.front.silentSinceMs !== null)
+      this.switchTo(endpoints[0])
   }
 
-  private turn(instead: Endpoint | null): void {
-    this.instead = instead
+  private switchTo(unicastTarget: Endpoint | null): void {
+    this.unicastTarget = unicastTarget
     this.log.info(
-      { asks: instead === null ? 'the group' : endpointText(instead) },
+      { asks: unicastTarget === null ? 'the group' : endpointText(unicastTarget) },
       'nobody answers there: asks elsewhere',
     )
     this.send(this.front.turnElsewhere(performance.now()))
@@ -149,7 +150,7 @@ export class Listening {
     this.trackers = parts.listen.map((text) => new LocalTracker(endpointOf(text)!, parts, log))
   }
 
-  /** Rejects when a port is taken. */
+  /** Starts all listeners. Rejects if a port is in use. */
   async open(): Promise<void> {
     await Promise.all(this.trackers.map((tracker) => tracker.open()))
     this.stopWatching = watchLinks(this.parts.interfaces, (links) => {

@@ -1,8 +1,8 @@
-// The bridge from BEP 14 to the tracker, while the cluster's setting `lsd` is on: what clients say on the
-// link about their torrents is announced to the replica beside this process in their own name, by BEP 15 and
-// the port for proxies. The replica judges (udp/local-peers.ts), and only the leader takes it, so each
-// message counts once however many sidecars hear it. Refuses: to say anything by BEP 14 itself: a peer's
-// address there is the sender's, so nobody can speak for others.
+// Bridges Local Service Discovery (BEP 14) to the tracker while the cluster setting `lsd` is on. Each
+// announcement heard on the link is forwarded to the local replica's proxy port as a BEP 15 announce on the
+// client's behalf. Only the leader accepts these (udp/local-peers.ts), so a message counts once however many
+// sidecars hear it. The bridge never sends BEP 14 messages, because they can only announce the sender's own
+// address.
 
 import { createHash, randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
@@ -27,21 +27,21 @@ const GROUPS = {
   group: { host: LSD_GROUP_4, port: LSD_PORT },
   group6: { host: LSD_GROUP_6, port: LSD_PORT },
 }
-/** What the tracker knows such peers by, and so tells them from clients. */
+/** The `key` and peer ID prefix by which the tracker recognizes bridged peers. */
 const KEY = 0xb14
 const ID_HEAD = '-LS0014-'
-/** Requests that wait for the replica, and for how long, milliseconds; one that does not lead is silent. */
-const WAITING_MOST = 1024
-const PATIENCE_MS = 5000
-/** Between two looks for peers that have left, milliseconds; each tells of so many at most. */
-const LOOK_MS = 5000
-const GONE_MOST = 64
+/** Limit and timeout for pending requests. A replica that is not the leader does not respond. */
+const MAX_PENDING = 1024
+const PENDING_TIMEOUT_MS = 5000
+/** Interval of the sweep for departed peers, and the maximum number reported per sweep. */
+const SWEEP_MS = 5000
+const MAX_DEPARTURES_PER_SWEEP = 64
 
 type Request = {
   readonly peer: InSwarms
   readonly left: boolean
   readonly atMs: number
-  /** '' : it asks for a connection ID. */
+  /** Empty for a connect request. */
   readonly infoHash: string
 }
 
@@ -55,7 +55,7 @@ export class Bridge {
   private readonly parts: BridgeParts
   private readonly heard = new HeardPeers()
   private readonly sockets = new Map<string, Socket>()
-  /** By transaction. */
+  /** Pending requests by transaction ID. */
   private readonly waiting = new Map<number, Request>()
   private readonly header = new ProxyHeader()
   private toReplica: Socket | null = null
@@ -65,7 +65,7 @@ export class Bridge {
     this.parts = parts
   }
 
-  /** Listens on these links while the cluster wants it. */
+  /** Listens on these links while the cluster has LSD enabled. */
   serve(links: readonly Link[], facts: Facts | null): void {
     const before = new Set(this.sockets.keys())
     for (const link of facts?.lsd === true ? links : [])
@@ -80,7 +80,9 @@ export class Bridge {
     if (this.sockets.size > 0) this.open()
   }
 
-  /** Peers that were heard stay in their swarms: they are there still, and others will hear them. */
+  /**
+   * Stops the bridge without removing its peers from their swarms, since other sidecars will still hear them.
+   */
   stop(): void {
     this.serve([], null)
     clearInterval(this.timer)
@@ -95,7 +97,8 @@ export class Bridge {
         openLocal(link, group, 1, this.parts.counts, (bytes, from) => this.take(bytes, from.address)),
       )
     } catch {
-      // The next change of links or facts tries again; /readyz tells of the group that matters.
+      // Retried at the next change of links or replica state. Readiness depends only on the tracker's own
+      // group.
     }
   }
 
@@ -103,11 +106,11 @@ export class Bridge {
     if (this.toReplica !== null) return
     const socket = createSocket(this.parts.replica.host.includes(':') ? 'udp6' : 'udp4')
     socket.on('message', (bytes, { port }) => {
-      if (port === this.parts.replica.port) this.takeAnswer(bytes)
+      if (port === this.parts.replica.port) this.onResponse(bytes)
     })
     socket.on('error', () => {})
     this.toReplica = socket
-    this.timer = setInterval(() => this.look(), LOOK_MS)
+    this.timer = setInterval(() => this.sweep(), SWEEP_MS)
   }
 
   private nowMs(): number {
@@ -117,34 +120,34 @@ export class Bridge {
 
   private take(bytes: Uint8Array, address: string): void {
     const { counts } = this.parts
-    const said = decodeLocalAnnounce(bytes)
+    const announcement = decodeLocalAnnounce(bytes)
     counts.localHeard++
-    if (said === null) {
+    if (announcement === null) {
       counts.malformed++
       return
     }
-    const infoHashes = said.infoHashes.map((hash) => Buffer.from(hash).toString('hex'))
-    const peer = { address, port: said.port, infoHashes }
+    const infoHashes = announcement.infoHashes.map((hash) => Buffer.from(hash).toString('hex'))
+    const peer = { address, port: announcement.port, infoHashes }
     const atMs = this.nowMs()
     this.heard.hear(peer, atMs)
-    if (this.heard.mayTell(peer, atMs)) this.ask({ peer, left: false, atMs, infoHash: '' }, 0n)
+    if (this.heard.mayTell(peer, atMs)) this.send({ peer, left: false, atMs, infoHash: '' }, 0n)
     else counts.localTooMany++
   }
 
-  /** Who has left, and requests that nobody answers. */
-  private look(): void {
+  /** Expires unanswered requests, and sends `stopped` for peers that went silent. */
+  private sweep(): void {
     const atMs = this.nowMs()
     for (const [transaction, request] of this.waiting) {
-      if (atMs - request.atMs < PATIENCE_MS) break
+      if (atMs - request.atMs < PENDING_TIMEOUT_MS) break
       this.waiting.delete(transaction)
     }
-    for (const peer of this.heard.gone(atMs, GONE_MOST))
-      this.ask({ peer, left: true, atMs, infoHash: '' }, 0n)
+    for (const peer of this.heard.gone(atMs, MAX_DEPARTURES_PER_SWEEP))
+      this.send({ peer, left: true, atMs, infoHash: '' }, 0n)
   }
 
-  private ask(request: Request, connectionId: bigint): void {
+  private send(request: Request, connectionId: bigint): void {
     const { replica, counts } = this.parts
-    if (this.waiting.size >= WAITING_MOST) {
+    if (this.waiting.size >= MAX_PENDING) {
       counts.localTooMany++
       return
     }
@@ -156,7 +159,8 @@ export class Bridge {
         ? { kind: 'connect', transactionId }
         : {
             ...{ kind: 'announce', connectionId, transactionId, infoHash: Buffer.from(infoHash, 'hex') },
-            // Nobody says what is missing: a leecher, who is told to everybody.
+            // BEP 14 does not report progress. Announce the peer as a leecher, which is returned to all
+            // clients.
             ...{
               peerId: peerIdOf(peer),
               downloaded: 0n,
@@ -177,26 +181,27 @@ export class Bridge {
     this.toReplica?.send(out.subarray(0, head + bytes.length), replica.port, replica.host, () => {})
   }
 
-  private takeAnswer(bytes: Uint8Array): void {
+  private onResponse(bytes: Uint8Array): void {
     const { header, parts, waiting } = this
     const head = header.read(bytes, 0, bytes.length)
-    const answer = decodeAnswer(bytes.subarray(head), 4)
-    if (head === 0 || header.kind !== SPP || answer.kind === 'refused') return
-    const request = waiting.get(answer.transactionId >>> 0)
+    const response = decodeAnswer(bytes.subarray(head), 4)
+    if (head === 0 || header.kind !== SPP || response.kind === 'refused') return
+    const request = waiting.get(response.transactionId >>> 0)
     if (request === undefined) return
-    waiting.delete(answer.transactionId >>> 0)
+    waiting.delete(response.transactionId >>> 0)
     const { peer, left, infoHash } = request
     const atMs = this.nowMs()
-    if (answer.kind === 'connect' && infoHash === '')
-      for (const each of peer.infoHashes) this.ask({ peer, left, atMs, infoHash: each }, answer.connectionId)
-    else if (answer.kind === 'announce' && infoHash !== '' && !left) {
+    if (response.kind === 'connect' && infoHash === '')
+      for (const each of peer.infoHashes)
+        this.send({ peer, left, atMs, infoHash: each }, response.connectionId)
+    else if (response.kind === 'announce' && infoHash !== '' && !left) {
       parts.counts.localTaken++
       this.heard.tookIn(peer, infoHash, atMs)
     }
   }
 }
 
-/** The same at every sidecar, and another one for each place. */
+/** Derives a peer ID from the address and port, so that all sidecars use the same one. */
 function peerIdOf({ address, port }: InSwarms): Uint8Array {
   const digest = createHash('sha256').update(`${address} ${port}`).digest()
   return Uint8Array.from([...Buffer.from(ID_HEAD), ...digest.subarray(0, 20 - ID_HEAD.length)])

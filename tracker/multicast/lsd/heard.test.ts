@@ -1,4 +1,4 @@
-// Peers that were heard by BEP 14: who has left, when, and that a flood makes nothing grow.
+// Tests the expiry and rate limiting of peers heard by BEP 14.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,7 +8,7 @@ const MINUTE = 60_000
 const peer = { address: '192.168.1.5', port: 6881 }
 const [A, B] = ['a'.repeat(40), 'b'.repeat(40)]
 
-test('a peer that is silent for two intervals has left the swarms that it was brought into, once', () => {
+test('a peer silent for two intervals is reported as gone once per swarm', () => {
   const heard = new HeardPeers()
   heard.tookIn(peer, A, 0)
   heard.tookIn(peer, B, 0)
@@ -20,13 +20,13 @@ test('a peer that is silent for two intervals has left the swarms that it was br
   assert.deepEqual(heard.gone(99 * MINUTE, 9), [], 'what the tracker never took is nothing to take back')
 })
 
-test('of many that have left, so many are told at a time, each with all its swarms', () => {
+test('departures are returned in limited batches, each peer with all its swarms', () => {
   const heard = new HeardPeers()
   for (let port = 1; port <= 5; port++)
     for (const infoHash of [A, B]) heard.tookIn({ ...peer, port }, infoHash, port)
-  const told = [1, 2, 3, 4].map(() => heard.gone(20 * MINUTE, 2))
+  const batches = [1, 2, 3, 4].map(() => heard.gone(20 * MINUTE, 2))
   assert.deepEqual(
-    told.map((some) => some.map(({ port, infoHashes }) => [port, infoHashes.length])),
+    batches.map((some) => some.map(({ port, infoHashes }) => [port, infoHashes.length])),
     [
       [
         [1, 2],
@@ -42,7 +42,7 @@ test('of many that have left, so many are told at a time, each with all its swar
   )
 })
 
-test('one address, and all together, may say so much a second', () => {
+test('messages are rate-limited per address and in total', () => {
   const heard = new HeardPeers()
   const count = (address: (i: number) => string): number =>
     Array.from({ length: 1000 }, (_, i) => heard.mayTell({ address: address(i), port: 1 }, 0)).filter(Boolean)

@@ -1,61 +1,66 @@
-// Peers that said on this link by BEP 14 what they have, and what the tracker is to be told of them: that
-// they are there whenever they say so, and that they have left once they are silent. Pure: the time comes
-// from outside. Refuses: more peers than it has room for, and faster ones than it may hand on; both are
-// counted.
+// Tracks the peers that were heard by BEP 14 and accepted by the tracker, so that they can be removed when
+// they go silent. The number of peers and the rate of forwarded messages are limited. The time is passed in.
 
 import { mappedAddress } from '@skep/wire/proxy-header.ts'
 import { Allowance } from '../allowance.ts'
 
-/** Clients say it every five minutes (BEP 14); who was not heard for two of these and a while has left. */
+/** A peer expires after two announce intervals (five minutes each in BEP 14) plus a minute. */
 const SILENT_MS = 660_000
-/** Peers, each in one swarm. */
-const PEERS_MOST = 16_384
-/** Messages a second, of an address and of all. */
+/** Maximum number of tracked peer and swarm pairs. */
+const MAX_PEERS = 16_384
+/** Messages per second, per address and in total. */
 const PER_ADDRESS = 32
-const IN_ALL = 128
+const TOTAL_PER_SECOND = 128
 
 export type Peer = { readonly address: string; readonly port: number }
-/** A peer in some swarms, as `hex` digits of their info_hashes. */
+/** A peer and the hexadecimal info hashes of its swarms. */
 export type InSwarms = Peer & { readonly infoHashes: readonly string[] }
 
 export class HeardPeers {
-  /** By address, port and info_hash: when the peer was heard last. Only those that the tracker took. */
+  /**
+   * When each peer was last heard, by info hash, port and address. Holds only peers that the tracker
+   * accepted.
+   */
   private readonly taken = new Map<string, number>()
-  private readonly allowance = new Allowance(PER_ADDRESS, IN_ALL)
+  private readonly allowance = new Allowance(PER_ADDRESS, TOTAL_PER_SECOND)
 
-  /** May this peer's message be handed on now? */
+  /** True if the rate limit allows forwarding this peer's message. */
   mayTell({ address }: Peer, nowMs: number): boolean {
     const words = new Int32Array(mappedAddress(address)!.buffer)
     return this.allowance.take(words[0]!, words[1]!, words[2]!, words[3]!, nowMs)
   }
 
-  /** It is there still: also where another one leads by now, whose sidecar has told its tracker. */
+  /**
+   * Refreshes a tracked peer. This also applies after a leader change, when another sidecar forwards its
+   * announces.
+   */
   hear({ address, port, infoHashes }: InSwarms, nowMs: number): void {
     for (const infoHash of infoHashes) {
       const key = `${infoHash} ${port} ${address}`
-      // Last heard, last in order.
+      // Reinsert to keep the map ordered by time.
       if (this.taken.delete(key)) this.taken.set(key, nowMs)
     }
   }
 
   /**
-   * The tracker has it in the swarm, by this one's word. Without room it is forgotten by the tracker's time.
+   * Records that the tracker accepted a peer through this sidecar. If the map is full, the peer is left to
+   * the tracker's own expiry.
    */
   tookIn({ address, port }: Peer, infoHash: string, nowMs: number): void {
     const key = `${infoHash} ${port} ${address}`
-    if (!this.taken.delete(key) && this.taken.size >= PEERS_MOST) return
+    if (!this.taken.delete(key) && this.taken.size >= MAX_PEERS) return
     this.taken.set(key, nowMs)
   }
 
-  /** Those that have been silent for too long, once each; at most `most` messages of them. */
-  gone(nowMs: number, most: number): InSwarms[] {
+  /** Removes and returns up to `limit` peers that have been silent for too long. */
+  gone(nowMs: number, limit: number): InSwarms[] {
     const peers = new Map<string, InSwarms & { readonly infoHashes: string[] }>()
     for (const [key, heardMs] of this.taken) {
       if (nowMs - heardMs < SILENT_MS) break
       const [infoHash, port, address] = key.split(' ') as [string, string, string]
       const who = `${port} ${address}`
       const known = peers.get(who)
-      if (known === undefined && peers.size === most) break
+      if (known === undefined && peers.size === limit) break
       this.taken.delete(key)
       if (known === undefined) peers.set(who, { address, port: Number(port), infoHashes: [infoHash] })
       else known.infoHashes.push(infoHash)

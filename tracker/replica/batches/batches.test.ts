@@ -1,12 +1,12 @@
-// Numbered batches against lost, repeated and refused deliveries: each is applied once, in order, or given
-// back.
+// Tests batch numbering under lost, duplicated and rejected deliveries. Each batch must be applied once and
+// in order, or be rejected.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { Batches, Expected, flowOf, numberOf, wireNumber } from './batches.ts'
 
-test('batches are numbered, resolved in order, and bounded', () => {
+test('batches are numbered, resolved in order, and limited in number', () => {
   const b = new Batches<string>(3, 2)
   assert.equal(b.add('a', 0), 1)
   assert.equal(b.add('b', 5), 2)
@@ -20,7 +20,7 @@ test('batches are numbered, resolved in order, and bounded', () => {
   assert.equal(b.next, 3)
 })
 
-test('a refused batch gives its number to the next, and takes those after it along', () => {
+test('rejecting a batch also rejects later ones, and its number is reused', () => {
   const b = new Batches<string>(1, 9)
   for (const c of 'abcd') b.add(c, 0)
   assert.deepEqual(
@@ -32,7 +32,7 @@ test('a refused batch gives its number to the next, and takes those after it alo
   assert.deepEqual(b.refused(1, 9), [])
 })
 
-test('a new leader gets everything from the last applied one on', () => {
+test('a new leader is sent every batch after the last applied one', () => {
   const b = new Batches<string>(2, 9)
   for (const c of 'abc') b.add(c, 0)
   const contents = (last: { incarnation: number; number: number }) => b.unresolved(last).map((x) => x.content)
@@ -40,7 +40,7 @@ test('a new leader gets everything from the last applied one on', () => {
   assert.deepEqual(contents({ incarnation: 1, number: 77 }), ['a', 'b', 'c'])
 })
 
-test('late batches are abandoned once, and still resolved', () => {
+test('timed-out batches are abandoned once and still resolved', () => {
   const b = new Batches<string>(1, 9)
   b.add('a', 0)
   b.add('b', 10)
@@ -53,7 +53,7 @@ test('late batches are abandoned once, and still resolved', () => {
   assert.equal(b.applied(1, 1).length, 1)
 })
 
-test('flow and number travel as one integer', () => {
+test('flow and number round-trip through one integer', () => {
   for (const [flow, number] of [
     [0, 1],
     [65535, -1],
@@ -63,7 +63,7 @@ test('flow and number travel as one integer', () => {
     assert.deepEqual([flowOf(wireNumber(flow, number)), numberOf(wireNumber(flow, number))], [flow, number])
 })
 
-test('a refusal is repeated to whoever has not heard it, in whichever flow of the circle', () => {
+test('a resent batch of a rejected flow is rejected again, across flow wraparound', () => {
   const expected = new Expected(1, () => ({ incarnation: 1, number: 4 }))
   for (let flow = 65530; flow < 65560; flow++) {
     assert.equal(expected.judge(1, 9, 1, 5, flow % 65536), 'take')
@@ -74,15 +74,18 @@ test('a refusal is repeated to whoever has not heard it, in whichever flow of th
 })
 
 /**
- * What is on its way: a batch for the leader of a term, or a leader's refusal. Delivered any number of times,
- * in any order.
+ * A message in flight: a batch for the leader of a term, or a leader's rejection. It may be delivered any
+ * number of times, in any order.
  */
 type Sent =
   | { kind: 'batch'; term: number; number: number; flow: number; content: number }
   | { kind: 'refusal'; term: number; number: number; flow: number }
 
-/** A member, its leaders and a network that loses, repeats and reorders, with apply's own rule. */
-class Way {
+/**
+ * Model of a member, successive leaders, the apply rule, and a network that loses, duplicates and reorders
+ * messages.
+ */
+class Model {
   member: Batches<number>
   applied: number[] = []
   refused = new Set<number>()
@@ -108,7 +111,7 @@ class Way {
   private send(number: number, content: number): void {
     this.sent.push({ kind: 'batch', term: this.term, number, flow: this.member.flow, content })
   }
-  /** The tail that nobody else had is lost; the new leader has applied what is committed. */
+  /** Elects a new leader. Uncommitted entries are lost, and the new leader has applied all committed ones. */
   elect(): void {
     this.appended = []
     this.term++
@@ -142,7 +145,7 @@ class Way {
   }
 }
 
-test('whatever the network and the leaders do, batches are applied once and in order, and refused ones never', () => {
+test('batches are applied once and in order, and rejected ones never, under any network and leader behavior', () => {
   const step = fc.oneof(
     fc.constant('add' as const),
     fc.record({ deliver: fc.nat(30) }),
@@ -152,32 +155,32 @@ test('whatever the network and the leaders do, batches are applied once and in o
     fc.constant('resend' as const),
     fc.constant('ready or not' as const),
   )
-  // Near the places where a 32-bit number changes its sign, and where it goes round.
+  // Also start just before the 32-bit number changes sign, and just before it wraps to 0.
   const first = fc.constantFrom(1, 2 ** 31 - 3, -3)
   fc.assert(
     fc.property(first, fc.array(step, { maxLength: 100, size: 'max' }), (number, steps) => {
-      const way = new Way(number)
+      const model = new Model(number)
       for (const s of steps) {
-        if (s === 'add') way.add()
-        else if (s === 'elect') way.elect()
-        else if (s === 'resend') way.resend()
-        else if (s === 'ready or not') way.ready = !way.ready
-        else if ('deliver' in s) way.deliver(s.deliver)
-        else way.commit(s.commit)
+        if (s === 'add') model.add()
+        else if (s === 'elect') model.elect()
+        else if (s === 'resend') model.resend()
+        else if (s === 'ready or not') model.ready = !model.ready
+        else if ('deliver' in s) model.deliver(s.deliver)
+        else model.commit(s.commit)
       }
-      const { applied, refused } = way
+      const { applied, refused } = model
       assert.deepEqual(
         applied,
         [...new Set(applied)].sort((a, b) => a - b),
       )
       for (const c of applied) assert.ok(!refused.has(c), `${c} was refused and applied`)
-      // Nothing is stuck: a healed network resolves all that is under way.
-      way.ready = true
-      way.sent = []
-      way.elect()
-      for (let i = 0; i < way.sent.length; i++) way.deliver(i)
-      way.commit(99)
-      assert.equal(way.member.underWay, 0)
+      // Liveness: once the network heals, all in-flight batches resolve.
+      model.ready = true
+      model.sent = []
+      model.elect()
+      for (let i = 0; i < model.sent.length; i++) model.deliver(i)
+      model.commit(99)
+      assert.equal(model.member.underWay, 0)
     }),
     { numRuns: 400 },
   )

@@ -1,17 +1,17 @@
-// The numbered batches of one member on their way to the log. Batch n of an incarnation counts only after n -
-// 1, so a batch may be sent again to every new leader and is still applied once. Refuses: to send, and to
-// know what a batch holds.
+// Sequence numbers for one member's batches. Batch n of an incarnation is applied only after batch n - 1, so
+// a batch can be resent to every new leader and is still applied at most once.
 //
-// The rule of the other side: a leader proposes of a member only the batch that follows the last one it
-// proposed or saw applied; earlier ones it has, later ones must come again. When it cannot store, it refuses.
-// A refusal of n says that neither n nor anything after it was appended by that leader, or ever will be; so n
-// is used again for the next batch. A late copy of the refused one must not pass for the new one, however the
-// network repeats and reorders: each batch is for the leader of one term, and names a flow; what follows a
-// refusal goes in the next flow, and the leader takes nothing of an older one.
+// A leader proposes only the batch that follows the last one that it proposed or applied for that member. It
+// ignores earlier batches, and later ones must be resent. If it cannot store entries, it rejects the batch.
+//
+// Rejecting batch n guarantees that this leader has not appended n or any later batch, and never will, so the
+// member reuses n for its next batch. A delayed copy of the rejected batch must not be mistaken for the new
+// one. Each batch therefore carries the leader's term and a flow, an epoch that the member increments after
+// each rejection. The leader accepts nothing from an older flow.
 
 /**
- * Batch numbers are 32-bit words that go round (after some hundred days of a busy member): what is half a
- * circle ahead of a number or less comes after it.
+ * Returns true if batch number `a` comes after `b`, using serial number arithmetic. Numbers are 32-bit and
+ * wrap around after a few hundred days on a busy member.
  */
 export const isAfter = (a: number, b: number): boolean => ((a - b) | 0) > 0
 export const numberAfter = (number: number): number => (number + 1) | 0
@@ -19,113 +19,116 @@ export const numberAfter = (number: number): number => (number + 1) | 0
 export type Batch<T> = {
   readonly number: number
   readonly content: T
-  /** Milliseconds of this member's clock. */
+  /** Start of the batch's timeout, in milliseconds on this member's clock. */
   readonly sentMs: number
-  /** Its changes were reported as unknown: nobody waits for it any more, but it must still be resolved. */
+  /**
+   * True once its changes were reported as unknown. No client waits for it, but it must still be resolved.
+   */
   abandoned: boolean
 }
 
-/** Flows are counted modulo this. */
+/** Modulus of flow numbers. */
 const FLOWS = 0x10000
 
-/** Is flow `a` older than `b`? Half of the circle is the past. */
-const older = (a: number, b: number): boolean => a !== b && ((b - a) & (FLOWS - 1)) < FLOWS / 2
+/** Returns true if flow `a` is older than `b`, using serial number arithmetic. */
+const isOlderFlow = (a: number, b: number): boolean => a !== b && ((b - a) & (FLOWS - 1)) < FLOWS / 2
 
-/** Flow and number as one integer of 48 bits, as they travel. */
+/** Packs flow and batch number into the 48-bit integer used on the wire. */
 export const wireNumber = (flow: number, number: number): number => flow * 2 ** 32 + (number >>> 0)
 export const flowOf = (wire: number): number => Math.floor(wire / 2 ** 32)
 export const numberOf = (wire: number): number => (wire % 2 ** 32) | 0
 
 export class Batches<T> {
   readonly incarnation: number
-  /** Raised by each refusal. */
+  /** Epoch of the batch numbers, incremented on each rejection. */
   flow = 0
-  /** Most batches under way at once. */
+  /** Maximum number of batches in flight. */
   readonly limit: number
-  private waiting: Batch<T>[] = []
-  private following: number
+  private inFlight: Batch<T>[] = []
+  private nextNumber: number
 
-  /** An incarnation's first batch is number 1; another `first` is for tests only. */
+  /** An incarnation's first batch is number 1. Only tests pass another `first`. */
   constructor(incarnation: number, limit: number, first = 1) {
     this.incarnation = incarnation
     this.limit = limit
-    this.following = first
+    this.nextNumber = first
   }
 
-  /** The number that the next batch will carry. */
+  /** Number of the next batch. */
   get next(): number {
-    return this.following
+    return this.nextNumber
   }
 
   get underWay(): number {
-    return this.waiting.length
+    return this.inFlight.length
   }
 
   /** The batch that will be applied next. */
   get oldest(): Batch<T> | undefined {
-    return this.waiting[0]
+    return this.inFlight[0]
   }
 
   mayAdd(): boolean {
-    return this.waiting.length < this.limit
+    return this.inFlight.length < this.limit
   }
 
-  /** A batch is on its way under number `next`. */
+  /** Records a new in-flight batch and returns its number. */
   add(content: T, nowMs: number): number {
-    const number = this.following
-    this.following = numberAfter(number)
-    this.waiting.push({ number, content, sentMs: nowMs, abandoned: false })
+    const number = this.nextNumber
+    this.nextNumber = numberAfter(number)
+    this.inFlight.push({ number, content, sentMs: nowMs, abandoned: false })
     return number
   }
 
-  /** Applied up to `number` (of this incarnation; another one's is nobody's any more): these are resolved. */
+  /** Removes and returns the batches up to `number`, which have been applied. Ignores other incarnations. */
   applied(incarnation: number, number: number): Batch<T>[] {
     if (incarnation !== this.incarnation) return []
     let n = 0
-    while (n < this.waiting.length && !isAfter(this.waiting[n]!.number, number)) n++
-    return this.waiting.splice(0, n)
+    while (n < this.inFlight.length && !isAfter(this.inFlight[n]!.number, number)) n++
+    return this.inFlight.splice(0, n)
   }
 
   /**
-   * The leader has appended neither `number` nor anything after it, of this flow: these are given back.
-   * Nothing if it speaks of another flow: it has been heard.
+   * Handles a rejection: removes and returns batch `number` and all later ones. A rejection for another flow
+   * is a duplicate and returns nothing.
    */
   refused(flow: number, number: number): Batch<T>[] {
     if (flow !== this.flow) return []
     this.flow = (flow + 1) % FLOWS
-    const at = this.waiting.findIndex((b) => !isAfter(number, b.number))
+    const at = this.inFlight.findIndex((b) => !isAfter(number, b.number))
     if (at < 0) return []
-    this.following = this.waiting[at]!.number
-    return this.waiting.splice(at)
+    this.nextNumber = this.inFlight[at]!.number
+    return this.inFlight.splice(at)
   }
 
   /**
-   * For a new leader, given the last of this member that is applied here: all that may be missing, in order.
+   * Returns, in order, the batches after `last`, this member's last applied batch. A new leader may lack
+   * them.
    */
   unresolved(last: { incarnation: number; number: number }): Batch<T>[] {
-    if (last.incarnation !== this.incarnation) return [...this.waiting]
-    return this.waiting.filter((b) => isAfter(b.number, last.number))
+    if (last.incarnation !== this.incarnation) return [...this.inFlight]
+    return this.inFlight.filter((b) => isAfter(b.number, last.number))
   }
 
-  /** Batches sent before `beforeMs`, each once: their changes are unknown from now on. */
+  /** Marks the batches sent before `beforeMs` as abandoned. Returns the newly abandoned ones. */
   abandon(beforeMs: number): Batch<T>[] {
-    const late = this.waiting.filter((b) => !b.abandoned && b.sentMs < beforeMs)
-    for (const b of late) b.abandoned = true
-    return late
+    const timedOut = this.inFlight.filter((b) => !b.abandoned && b.sentMs < beforeMs)
+    for (const b of timedOut) b.abandoned = true
+    return timedOut
   }
 }
 
 type Last = { readonly incarnation: number; readonly number: number; readonly flow: number | null }
 
-/** The leader's side: which batch of each member it will propose next. */
+/** The leader's side: tracks the next batch that it expects from each member. */
 export class Expected {
   private readonly members = new Map<number, Last>()
   private readonly term: number
   private readonly applied: (member: number) => { incarnation: number; number: number }
 
   /**
-   * `applied`: the last batch of a member in the applied table; read when this leader first hears of the
-   * member.
+   * `applied` returns a member's last applied batch. It is used until this leader has accepted or rejected a
+   * batch of that member.
    */
   constructor(term: number, applied: (member: number) => { incarnation: number; number: number }) {
     this.term = term
@@ -133,8 +136,11 @@ export class Expected {
   }
 
   /**
-   * `term`: whose leader it was sent to. 'take' it. 'old': taken already or not for us, say nothing. 'early':
-   * one before it is missing, it will come again. 'refused': its flow was refused before, say so again.
+   * Classifies a batch that was sent to the leader of `term`:
+   * - 'take': it is the next one.
+   * - 'old': it is a duplicate or meant for another term. Ignore it.
+   * - 'early': an earlier batch is missing. It will be resent.
+   * - 'refused': its flow was already rejected. Repeat the rejection.
    */
   judge(
     term: number,
@@ -147,22 +153,22 @@ export class Expected {
     const last = this.last(member)
     if (incarnation < last.incarnation) return 'old'
     if (incarnation > last.incarnation) return number === 1 ? 'take' : 'early'
-    if (last.flow !== null && older(flow, last.flow)) return 'refused'
+    if (last.flow !== null && isOlderFlow(flow, last.flow)) return 'refused'
     if (!isAfter(number, last.number)) return 'old'
     return number === numberAfter(last.number) ? 'take' : 'early'
   }
 
-  /** It is proposed, or will be. */
+  /** Records that the batch was accepted for proposal. */
   took(member: number, incarnation: number, number: number, flow: number): void {
     this.members.set(member, { incarnation, number, flow })
   }
 
-  /** Neither this one nor anything after it is proposed, nor will be in this flow. */
+  /** Records a rejection: neither this batch nor a later one of this flow will be proposed. */
   refuse(member: number, incarnation: number, number: number, flow: number): void {
     this.members.set(member, { incarnation, number: (number - 1) | 0, flow: (flow + 1) % FLOWS })
   }
 
-  /** What a repeated refusal names: the first number that was not taken. */
+  /** Returns the member's first batch number that was not accepted, for a repeated rejection. */
   next(member: number): number {
     return numberAfter(this.last(member).number)
   }

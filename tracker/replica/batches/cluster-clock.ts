@@ -1,24 +1,28 @@
-// The cluster's clock as its leader counts it: a number in the log, moved by the leader's monotonic clock.
-// Refuses: wall time, going back, and catching up: while nobody led, or the disk stood still, no time passed.
+// Cluster time: a timestamp in log entries that the leader advances by its monotonic clock. It is independent
+// of wall-clock time and never goes backwards. It does not catch up after a period without a leader or with a
+// stalled disk.
 
-/** Most milliseconds that one entry moves the clock. */
+/** Maximum amount by which one entry advances the clock. */
 export const MAX_STEP_MS = 2000
 
 export class ClusterClock {
   private time: number
   private seen: number
 
-  /** `timeMs`: cluster time as applied when this leader began; `nowMs`: its own clock then. */
+  /**
+   * `timeMs` is the applied cluster time when this leader took over, and `nowMs` its local clock at that
+   * moment.
+   */
   constructor(timeMs: number, nowMs: number) {
     this.time = timeMs
     this.seen = nowMs
   }
 
-  /** Cluster time of an entry proposed now, whole milliseconds. */
+  /** Returns the cluster time for an entry proposed now, in whole milliseconds. */
   next(nowMs: number): number {
     const passed = Math.floor(nowMs - this.seen)
     if (passed <= 0) return this.time
-    // What lies beyond the step is dropped, not owed.
+    // Time beyond the maximum step is discarded, not carried over.
     this.seen = passed > MAX_STEP_MS ? nowMs : this.seen + passed
     this.time += Math.min(passed, MAX_STEP_MS)
     return this.time

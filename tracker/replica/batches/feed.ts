@@ -1,47 +1,53 @@
-// Where changes come from and what a log entry looks like, as a member sees it: rings and swarms are somebody
-// else's. Refuses: to know Raft. `T` is what the owner wants to be reminded of when a batch is decided.
+// The interface through which a member gets changes and builds log entries. It separates the Raft code from
+// the ring buffers and the swarm table. `T` is the feed's own context for a batch, which is passed back with
+// the outcome.
 
 export type Fed<T> = {
-  /** The section of a log entry; a view, valid until the next call. */
+  /** The batch's section of a log entry. It is a view that is valid until the next call. */
   readonly section: Uint8Array
   readonly content: T
-  /** When the first of its changes was seen, milliseconds. */
+  /** Arrival time of the oldest change. */
   readonly sinceMs: number
 }
 
 export interface Feed<T> {
-  /** Changes are answered when they get into a batch: they wait for no round of the cluster. */
+  /** True if changes are acknowledged when they enter a batch, without waiting for the commit. */
   readonly relaxed: boolean
   /**
-   * When the next batch should leave if changes wait for company for `lingerMs`, milliseconds: at most
-   * `nowMs` when it is due. Infinity: nothing waits.
+   * Returns the time at which the next batch is due, given a linger time of `lingerMs`. A result at or before
+   * `nowMs` means now. Infinity means that nothing is waiting.
    */
   due(nowMs: number, lingerMs: number): number
-  /** All that waits, as far as it fits, as batch `number` of this member. Null: nothing. */
+  /**
+   * Builds this member's batch `number` from as many waiting changes as fit. Returns null if there are none.
+   */
   next(number: number, nowMs: number): Fed<T> | null
   /**
-   * What became of a batch whose parts the machine did not tell: `applied` when a snapshot contained it.
-   * After `unknown` the log may still decide it: another `end` or the machine follows, and its front ends
-   * must not be told twice.
+   * Reports an outcome that the state machine did not report itself. `applied` means that a snapshot
+   * contained the batch. After `unknown` the batch may still be resolved, by another `end` or by the state
+   * machine, and the front ends must not be notified twice.
    */
   end(content: T, outcome: 'applied' | 'refused' | 'unknown'): void
-  /** Nothing can be stored: what waits is refused. Returns how many changes. */
+  /** Rejects all waiting changes because nothing can be stored. Returns their number. */
   refuseWaiting(): number
   /**
-   * What has waited since before `beforeMs` without getting into any batch is unknown. Returns how many
-   * changes.
+   * Drops the unbatched changes that arrived before `beforeMs` and reports them as unknown. Returns their
+   * number.
    */
   dropWaiting(beforeMs: number): number
-  /** Makes outcomes visible. */
+  /** Publishes the queued outcomes to the front ends. */
   tell(): void
-  /** An entry of this cluster time, milliseconds, with these sections; without any it only lets time pass. */
+  /** Encodes a log entry with cluster time `timeMs`. An entry without sections only advances the time. */
   entry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array
-  /** What a leader writes before anything else, while it is not applied: the birth record. */
+  /** Returns the bootstrap entry, which a leader must propose first, or null once it has been applied. */
   first(): Uint8Array | null
-  /** Is this really a section with that name? What does not fit never gets into the log. */
+  /**
+   * Returns true if `section` is well-formed and is that batch of that member. Other sections never enter the
+   * log.
+   */
   fits(section: Uint8Array, member: number, incarnation: number, number: number): boolean
-  /** Cluster time as applied, milliseconds. */
+  /** Returns the applied cluster time in milliseconds. */
   timeMs(): number
-  /** The last batch of a member that is applied. */
+  /** Returns a member's last applied batch. */
   lastBatch(member: number): { incarnation: number; number: number }
 }

@@ -1,126 +1,137 @@
-// This member's own batches on their way to whoever leads: made, sent, sent again, resolved. A leader's own
-// go the same way, into its own hands. Refuses: to keep changes from their outcome. A batch is applied,
-// refused, or unknown after `--park-for`; an unknown one still goes again to each new leader until the log
-// has decided it, because the next one counts only after it.
+// Creates this member's batches, forwards them to the leader, resends them and resolves them. A leader's own
+// batches are tracked here too. Every batch is reported as applied, rejected, or unknown after `--park-for`.
+// An unknown batch is still resent to each new leader until it is resolved, because later batches can only be
+// applied after it.
 
 import { Batches, isAfter, numberAfter, wireNumber } from './batches.ts'
 import type { Feed } from './feed.ts'
 import type { Linger } from './linger.ts'
 
 /**
- * Batches on their way to another member at once. The first leaves when it is due; the others only with the
- * acknowledgement of an append, in the same write. That is the group commit.
+ * Maximum number of batches in flight to the leader. The first is sent when it is due. Further ones are sent
+ * only in the same write as an append acknowledgement, which gives group commit.
  */
-const FORWARDED = 4
-/** Own batches of a leader that are not applied, at most; and what a lost leadership leaves behind. */
-const UNDER_WAY = 64
-/** After the transport did not take a batch, milliseconds. */
-const BLOCKED_MS = 10
+const MAX_FORWARDED = 4
+/**
+ * Maximum number of a leader's own unapplied batches. This also bounds what remains after it loses
+ * leadership.
+ */
+const MAX_IN_FLIGHT = 64
+/** Retry delay after the transport did not accept a batch. */
+const SEND_RETRY_MS = 10
 
-export type Own<T> = { readonly section: Uint8Array; readonly content: T }
+export type OwnBatch<T> = { readonly section: Uint8Array; readonly content: T }
 
 export type ForwardOptions<T> = {
   readonly id: number
   readonly incarnation: number
   readonly feed: Feed<T>
   readonly linger: Pick<Linger, 'ms'>
-  /** False: not sent; it is tried again. */
-  readonly send: (to: number, wireNumber: number, section: Uint8Array) => boolean
-  /** Without an answer from the log for this long, milliseconds, a batch goes again to the same leader. */
+  /** Sends a batch. Returns false if it was not sent and must be retried. */
+  readonly send: (leaderId: number, wireNumber: number, section: Uint8Array) => boolean
+  /** An unresolved batch is resent to the same leader after this long. */
   readonly againMs: number
-  /** A batch of this member is in the log that this start has not made. */
+  /**
+   * Called if the log contains a batch of this member that this incarnation should have created but did not.
+   */
   readonly strange: (incarnation: number, number: number) => void
 }
 
 export class Forward<T> {
   private readonly o: ForwardOptions<T>
-  readonly batches: Batches<Own<T>>
-  /** Whom they are sent to: the leader of a term; 0: nobody. */
-  private to = 0
+  readonly batches: Batches<OwnBatch<T>>
+  /** The leader that batches are sent to, or 0 for none. */
+  private leaderId = 0
   private term = 0
-  /** Last number sent to it (null: none), and when. */
+  /** Number of the last batch sent to that leader, or null if none was sent. */
   private sent: number | null = null
   private sentMs = Number.NEGATIVE_INFINITY
-  /** The way was full or broken: not before then. */
+  /** Earliest time of the next send, after the connection was full or down. */
   private blockedMs = Number.NEGATIVE_INFINITY
-  /** Batches sent for the first time, sent again, given back by a leader. */
+  /** Counts of batches sent for the first time, resent, and rejected by a leader. */
   forwarded = 0
   resent = 0
   refused = 0
 
   constructor(options: ForwardOptions<T>) {
     this.o = options
-    this.batches = new Batches(options.incarnation, UNDER_WAY)
+    this.batches = new Batches(options.incarnation, MAX_IN_FLIGHT)
   }
 
-  /** Who leads now; 0: nobody, or this member itself. Everything unresolved goes there. */
+  /**
+   * Sets the leader to which all unresolved batches are sent. 0 means that there is none, or that this member
+   * leads.
+   */
   aim(term: number, leader: number): void {
-    if (term === this.term && leader === this.to) return
+    if (term === this.term && leader === this.leaderId) return
     this.term = term
-    this.to = leader
+    this.leaderId = leader
     this.again()
   }
 
-  /** What was sent may be lost: the way to the leader is a new one. */
+  /** Schedules all unresolved batches for resending, because they may have been lost. */
   again(): void {
     this.sent = null
     this.blockedMs = Number.NEGATIVE_INFINITY
   }
 
-  /** The next batch of what waits, for a leader's own use. Null: nothing waits, or too much is under way. */
+  /**
+   * Builds the next batch from the waiting changes. Returns null if there are none or too many batches are in
+   * flight.
+   */
   make(nowMs: number): { number: number; section: Uint8Array } | null {
     const { batches } = this
     if (!batches.mayAdd()) return null
     const fed = this.o.feed.next(batches.next, nowMs)
     if (fed === null) return null
-    // Kept: it may have to go to another leader.
+    // Keep a copy, because it may have to be resent to another leader.
     const section = Uint8Array.from(fed.section)
     return { section, number: batches.add({ section, content: fed.content }, Math.min(fed.sinceMs, nowMs)) }
   }
 
-  /** Own batches that no applied entry holds, in order. */
+  /** Returns this member's unapplied batches, in order. */
   unresolved(): { number: number; section: Uint8Array }[] {
     const last = this.o.feed.lastBatch(this.o.id)
-    this.regard(last.incarnation, last.number)
+    this.checkOwnership(last.incarnation, last.number)
     return this.batches.unresolved(last).map(({ number, content }) => ({ number, section: content.section }))
   }
 
   /**
-   * Sends to another member what is due; `along`: something leaves for it anyway, so what waits goes with
-   * that.
+   * Sends the batches that are due to the leader. `along` means that a write to the leader is happening
+   * anyway, so waiting changes are sent with it.
    */
   turn(nowMs: number, along = false): void {
-    if (this.to === 0 || nowMs < this.blockedMs) return
+    if (this.leaderId === 0 || nowMs < this.blockedMs) return
     const { batches } = this
     if (this.sent !== null && batches.underWay > 0 && nowMs >= this.sentMs + this.o.againMs) this.again()
-    if (this.lags && batches.underWay > 0)
+    if (this.hasUnsent && batches.underWay > 0)
       for (const b of this.unresolved())
         if (this.sent === null || isAfter(b.number, this.sent)) {
           if (!this.send(b.number, b.section, nowMs)) return
           this.resent++
         }
-    if (along ? batches.underWay >= FORWARDED : this.inRound) return
-    // Touches that are not due stay: they would bring the next append about, and so on for ever.
+    if (along ? batches.underWay >= MAX_FORWARDED : this.inRound) return
+    // Do not send refreshes early. They would trigger another append, and so on without end.
     if (this.o.feed.due(nowMs, along ? 0 : this.o.linger.ms) > nowMs) return
-    const made = this.make(nowMs)
-    if (made === null) return
+    const batch = this.make(nowMs)
+    if (batch === null) return
     this.forwarded++
-    this.send(made.number, made.section, nowMs)
+    this.send(batch.number, batch.section, nowMs)
   }
 
-  /** No further batch leaves before the leader is heard. */
+  /** True if the next batch must wait for a message from the leader. */
   get inRound(): boolean {
-    return this.batches.underWay >= (this.o.feed.relaxed ? FORWARDED : 1)
+    return this.batches.underWay >= (this.o.feed.relaxed ? MAX_FORWARDED : 1)
   }
 
-  /** Was the newest batch not sent to whom it goes now? */
-  private get lags(): boolean {
+  /** True if the newest batch has not been sent to the current leader. */
+  private get hasUnsent(): boolean {
     return this.sent === null || numberAfter(this.sent) !== this.batches.next
   }
 
   private send(number: number, section: Uint8Array, nowMs: number): boolean {
-    if (!this.o.send(this.to, wireNumber(this.batches.flow, number), section)) {
-      this.blockedMs = nowMs + BLOCKED_MS
+    if (!this.o.send(this.leaderId, wireNumber(this.batches.flow, number), section)) {
+      this.blockedMs = nowMs + SEND_RETRY_MS
       return false
     }
     this.sent = number
@@ -128,23 +139,23 @@ export class Forward<T> {
     return true
   }
 
-  /** When `turn` has something to do, milliseconds. */
+  /** Returns the time at which `turn` next has work. */
   due(nowMs: number): number {
-    if (this.to === 0) return Number.POSITIVE_INFINITY
+    if (this.leaderId === 0) return Number.POSITIVE_INFINITY
     if (nowMs < this.blockedMs) return this.blockedMs
     const { batches } = this
-    if (this.lags && batches.underWay > 0) return nowMs
+    if (this.hasUnsent && batches.underWay > 0) return nowMs
     const again = batches.underWay > 0 ? this.sentMs + this.o.againMs : Number.POSITIVE_INFINITY
     return this.inRound ? again : Math.min(again, this.o.feed.due(nowMs, this.o.linger.ms))
   }
 
-  /** The leader of `term` says that nothing from `number` on was or will be appended. */
+  /** Handles a rejection by the leader of `term`: no batch from `number` on was or will be appended. */
   refusal(term: number, incarnation: number, flow: number, number: number): void {
     if (term !== this.term || incarnation !== this.o.incarnation) return
     this.refuse(flow, number)
   }
 
-  /** As `refusal`, by this member as a leader. */
+  /** Rejects the batches from `number` on. Called directly when this member is the leader. */
   refuse(flow: number, number: number): void {
     for (const { content } of this.batches.refused(flow, number)) {
       this.refused++
@@ -154,33 +165,33 @@ export class Forward<T> {
     this.o.feed.tell()
   }
 
-  /** The machine took batch `number` and has told its parts. */
+  /** Called when the state machine has applied a batch and reported its parts. */
   applied(member: number, incarnation: number, number: number): void {
     if (member !== this.o.id) return
-    this.regard(incarnation, number)
+    this.checkOwnership(incarnation, number)
     this.batches.applied(incarnation, number)
   }
 
-  /** Is this batch of the log one that this start has made, or one of a start before it? */
-  private regard(incarnation: number, number: number): void {
-    const made = incarnation === this.o.incarnation && isAfter(this.batches.next, number)
-    if (incarnation >= this.o.incarnation && !made) this.o.strange(incarnation, number)
+  /** Calls `strange` unless the batch was created by this incarnation or an earlier one. */
+  private checkOwnership(incarnation: number, number: number): void {
+    const batch = incarnation === this.o.incarnation && isAfter(this.batches.next, number)
+    if (incarnation >= this.o.incarnation && !batch) this.o.strange(incarnation, number)
   }
 
-  /** The state came as a snapshot: what it contains was applied without a word. */
+  /** Resolves the batches contained in a restored snapshot, for which the state machine reported nothing. */
   restored(): void {
     const last = this.o.feed.lastBatch(this.o.id)
-    this.regard(last.incarnation, last.number)
+    this.checkOwnership(last.incarnation, last.number)
     for (const b of this.batches.applied(last.incarnation, last.number))
       this.o.feed.end(b.content.content, 'applied')
     this.o.feed.tell()
   }
 
-  /** Changes that wait since before `beforeMs` are unknown: nobody waits for them any more. */
+  /** Reports changes that have waited since before `beforeMs` as unknown. */
   abandon(beforeMs: number): void {
-    const late = this.batches.abandon(beforeMs)
-    for (const b of late) this.o.feed.end(b.content.content, 'unknown')
+    const timedOut = this.batches.abandon(beforeMs)
+    for (const b of timedOut) this.o.feed.end(b.content.content, 'unknown')
     const dropped = this.o.feed.dropWaiting(beforeMs)
-    if (late.length > 0 || dropped > 0) this.o.feed.tell()
+    if (timedOut.length > 0 || dropped > 0) this.o.feed.tell()
   }
 }

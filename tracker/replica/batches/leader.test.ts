@@ -1,4 +1,5 @@
-// What a leader does with the batches of members that come and go; the rest of it is told in member.test.ts.
+// Tests the leader's handling of batches from removed members, and piggybacking. The rest is covered by
+// member.test.ts.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,7 +8,7 @@ import { wireNumber } from './batches.ts'
 import { Forward } from './forward.ts'
 import { Leading } from './leader.ts'
 
-test('what a member sent before it was removed is not appended after that', () => {
+test('batches of a removed member are not appended after its removal', () => {
   const ledger = new Ledger()
   const feed = new Clients(1, 1, ledger)
   const linger = { ms: 2 }
@@ -30,7 +31,7 @@ test('what a member sent before it was removed is not appended after that', () =
     leading.proposed(true)
     return entry
   }
-  // One comes before this leader has applied what was before it.
+  // These arrive before the leader has applied the entries of earlier terms.
   for (const member of [2, 3]) leading.take(4, member, 1, wireNumber(0, 1), section(member))
   leading.leading(0)
   leading.take(4, 5, 1, wireNumber(0, 1), section(5))
@@ -40,7 +41,7 @@ test('what a member sent before it was removed is not appended after that', () =
   assert.equal(leading.joined, 1)
 })
 
-test('a follower’s batches leave with its acknowledgements, but touches only when they are due', () => {
+test('a follower piggybacks batches on its acknowledgements, but refreshes only when they are due', () => {
   const feed = new Clients(2, 1, new Ledger())
   let sent = 0
   const forward = new Forward({

@@ -1,7 +1,6 @@
-// What a leader does with batches: takes each member's next one, joins several in one entry, stamps the
-// cluster's time, or refuses, when a majority cannot store. Refuses: to reorder a member's batches, and to
-// forget one without a word: what it took is proposed, refused, or, when it leads no more, sent again by its
-// member to the next leader.
+// The leader's side of batching. Accepts each member's next batch in order, combines batches into one entry
+// and stamps it with the cluster time. Rejects batches while no majority can write to disk. An accepted batch
+// is proposed or rejected; if leadership is lost first, its member resends it to the next leader.
 
 import { Expected, flowOf, numberOf, wireNumber } from './batches.ts'
 import { ClusterClock } from './cluster-clock.ts'
@@ -10,24 +9,26 @@ import type { Forward } from './forward.ts'
 import type { Linger } from './linger.ts'
 import type { Source } from './source.ts'
 
-/** Sections of one entry, bytes, unless one alone is longer. */
-const ENTRY_BYTES = 1024 * 1024
-/** Bytes of waiting sections that leave without waiting for company. */
-const ENOUGH_BYTES = 64 * 1024
+/** Maximum total size of the sections in one entry. A single section may exceed it. */
+const MAX_ENTRY_BYTES = 1024 * 1024
+/** Size of waiting sections at which they are proposed without lingering. */
+const FLUSH_BYTES = 64 * 1024
 /**
- * The next entry waits until the last one is committed, so that one append carries both news; where a round
- * takes longer than this, milliseconds, entries follow each other without.
+ * Maximum wait for the previous entry to commit. Waiting lets one append carry both the new commit index and
+ * the next entry. If a round takes longer, entries are pipelined.
  */
-const ROUND_MOST_MS = 50
-/** An idle leader's empty entry, milliseconds: time passes and peers expire. */
+const MAX_ROUND_MS = 50
+/** Interval between an idle leader's empty entries, which advance the cluster time so that peers expire. */
 const IDLE_MS = 1000
-/** After a proposal that Raft dropped (too much is uncommitted, or leadership moves), milliseconds. */
-const DROPPED_MS = 2
 /**
- * Bytes of sections that may wait for a proposal; more come again. Each member sends four at most, unless it
- * led before.
+ * Retry delay after Raft dropped a proposal, because of too much uncommitted data or a leadership transfer.
  */
-const MOST_WAITING_BYTES = 16 * 1024 * 1024
+const DROPPED_RETRY_MS = 2
+/**
+ * Maximum size of the sections waiting for a proposal. Further ones are dropped and later resent. Each member
+ * sends at most four at once, unless it was the previous leader.
+ */
+const MAX_WAITING_BYTES = 16 * 1024 * 1024
 
 type Section = {
   readonly member: number
@@ -43,9 +44,9 @@ export type LeadingOptions<T> = {
   readonly feed: Feed<T>
   readonly forward: Forward<T>
   readonly linger: Pick<Linger, 'ms'>
-  /** Nothing may be proposed just now. */
+  /** Returns true while proposals are not allowed. */
   readonly held: () => boolean
-  /** The log has entries that are not committed. */
+  /** Returns true if the log has uncommitted entries. */
   readonly uncommitted: () => boolean
   readonly notice: (to: number, incarnation: number, wireNumber: number) => void
   readonly onLeading: (leads: boolean, nowMs: number) => void
@@ -60,20 +61,20 @@ export class Leading<T> implements Omit<Source, 'configured'> {
   private waitingBytes = 0
   private offered: 'first' | number = 0
   private offeredMs = 0
-  private firstUnderWay = false
-  /** Came before this leader had applied all that was before it. */
+  private bootstrapInFlight = false
+  /** Sections that arrived before this leader had applied the entries of earlier terms. */
   private premature: { term: number; section: Section }[] = []
   private active = false
   private lastMs = Number.NEGATIVE_INFINITY
   private notBeforeMs = Number.NEGATIVE_INFINITY
-  /** Nothing new is proposed: leadership is about to move. */
+  /** True while proposals are paused for a leadership transfer. */
   holding = false
   private refusing = false
-  /** Sections of others that were proposed, refused, or came too early to be of use. */
+  /** Counts of sections that were proposed for other members, rejected, or received out of order. */
   joined = 0
   refused = 0
   early = 0
-  /** Sections that were none. */
+  /** Number of malformed sections. */
   malformed = 0
 
   constructor(options: LeadingOptions<T>) {
@@ -87,9 +88,9 @@ export class Leading<T> implements Omit<Source, 'configured'> {
     this.clear()
     this.active = true
     this.holding = false
-    this.firstUnderWay = false
+    this.bootstrapInFlight = false
     this.notBeforeMs = Number.NEGATIVE_INFINITY
-    // What this member had under way as a follower, or as the leader of an earlier term.
+    // Requeue this member's unresolved batches from its time as a follower or an earlier leader.
     for (const { number, section } of forward.unresolved()) this.own(number, section)
     for (const { term, section } of this.premature.splice(0)) this.decide(term, section)
     this.o.onLeading(true, nowMs)
@@ -102,7 +103,7 @@ export class Leading<T> implements Omit<Source, 'configured'> {
     this.o.onLeading(false, 0)
   }
 
-  /** Only these are members: what others sent before they were removed is not appended any more. */
+  /** Discards waiting sections from senders that are no longer in `members`. */
   only(members: ReadonlySet<number>): void {
     this.premature = this.premature.filter(({ section }) => members.has(section.member))
     this.waiting = this.waiting.filter(({ member }) => members.has(member))
@@ -114,10 +115,10 @@ export class Leading<T> implements Omit<Source, 'configured'> {
     this.waitingBytes = 0
   }
 
-  /** Nothing is proposed before then, unless the last entry is committed sooner; milliseconds. */
+  /** Earliest time of the next proposal, unless the previous entry commits sooner. */
   get roundEndsMs(): number {
     return this.o.uncommitted() && !this.o.feed.relaxed
-      ? this.lastMs + ROUND_MOST_MS
+      ? this.lastMs + MAX_ROUND_MS
       : Number.NEGATIVE_INFINITY
   }
 
@@ -126,10 +127,10 @@ export class Leading<T> implements Omit<Source, 'configured'> {
     const notBeforeMs = Math.max(this.notBeforeMs, this.roundEndsMs)
     if (nowMs < notBeforeMs) return notBeforeMs
     const { feed, linger } = this.o
-    if (feed.first() !== null) return this.firstUnderWay ? Number.POSITIVE_INFINITY : nowMs
-    if (this.waitingBytes >= ENOUGH_BYTES) return nowMs
-    const company = this.waiting.length > 0 ? this.lastMs + linger.ms : Number.POSITIVE_INFINITY
-    return Math.min(this.lastMs + IDLE_MS, company, feed.due(nowMs, linger.ms))
+    if (feed.first() !== null) return this.bootstrapInFlight ? Number.POSITIVE_INFINITY : nowMs
+    if (this.waitingBytes >= FLUSH_BYTES) return nowMs
+    const lingerEndMs = this.waiting.length > 0 ? this.lastMs + linger.ms : Number.POSITIVE_INFINITY
+    return Math.min(this.lastMs + IDLE_MS, lingerEndMs, feed.due(nowMs, linger.ms))
   }
 
   next(nowMs: number): Uint8Array {
@@ -140,7 +141,7 @@ export class Leading<T> implements Omit<Source, 'configured'> {
       this.offered = 'first'
       return first
     }
-    // An own one that Raft dropped waits already: the next would only make more of a crowd.
+    // If one of this member's batches is still queued after a dropped proposal, do not add to the backlog.
     if (!this.waiting.some((s) => s.member === this.o.id)) {
       const own = forward.make(nowMs)
       if (own !== null) this.own(own.number, own.section)
@@ -149,7 +150,7 @@ export class Leading<T> implements Omit<Source, 'configured'> {
     let count = 0
     for (const s of this.waiting) {
       bytes += s.bytes.length
-      if (count > 0 && bytes > ENTRY_BYTES) break
+      if (count > 0 && bytes > MAX_ENTRY_BYTES) break
       count++
     }
     this.offered = count
@@ -161,9 +162,9 @@ export class Leading<T> implements Omit<Source, 'configured'> {
 
   proposed(appended: boolean): void {
     this.lastMs = this.offeredMs
-    this.notBeforeMs = appended ? Number.NEGATIVE_INFINITY : this.offeredMs + DROPPED_MS
+    this.notBeforeMs = appended ? Number.NEGATIVE_INFINITY : this.offeredMs + DROPPED_RETRY_MS
     if (this.offered === 'first') {
-      this.firstUnderWay = appended
+      this.bootstrapInFlight = appended
       return
     }
     if (!appended) return
@@ -173,7 +174,7 @@ export class Leading<T> implements Omit<Source, 'configured'> {
     }
   }
 
-  /** Batch of another member, sent to the leader of `term`. The section is copied. */
+  /** Handles a batch that another member sent to the leader of `term`. Copies the section. */
   take(term: number, member: number, incarnation: number, wire: number, section: Uint8Array): void {
     if (term !== this.o.term()) return
     const number = numberOf(wire)
@@ -183,49 +184,49 @@ export class Leading<T> implements Omit<Source, 'configured'> {
       return
     }
     const bytes = Uint8Array.from(section)
-    const its: Section = { member, incarnation, number, flow, bytes }
-    if (this.active) this.decide(term, its)
-    else this.keep(term, its)
+    const received: Section = { member, incarnation, number, flow, bytes }
+    if (this.active) this.decide(term, received)
+    else this.keep(term, received)
   }
 
   private keep(term: number, section: Section): void {
     if (this.premature[0] !== undefined && this.premature[0].term !== term) this.premature = []
     const bytes = this.premature.reduce((sum, p) => sum + p.section.bytes.length, 0)
-    if (bytes < MOST_WAITING_BYTES) this.premature.push({ term, section })
+    if (bytes < MAX_WAITING_BYTES) this.premature.push({ term, section })
   }
 
   private decide(term: number, section: Section): void {
     const { member, incarnation, number, flow } = section
     const verdict = this.expected.judge(term, member, incarnation, number, flow)
     if (verdict === 'early') this.early++
-    if (verdict === 'refused') this.repeatRefusal(member, incarnation, flow)
+    if (verdict === 'refused') this.repeatRejection(member, incarnation, flow)
     if (verdict !== 'take') return
     if (this.refusing) this.refuse(member, incarnation, number, flow)
-    else if (this.waitingBytes < MOST_WAITING_BYTES) this.wait(section)
+    else if (this.waitingBytes < MAX_WAITING_BYTES) this.enqueue(section)
   }
 
   private own(number: number, bytes: Uint8Array): void {
     const { id: member, incarnation, forward } = this.o
-    this.wait({ member, incarnation, number, flow: forward.batches.flow, bytes })
+    this.enqueue({ member, incarnation, number, flow: forward.batches.flow, bytes })
   }
 
-  private wait(s: Section): void {
+  private enqueue(s: Section): void {
     this.expected.took(s.member, s.incarnation, s.number, s.flow)
     this.waiting.push(s)
     this.waitingBytes += s.bytes.length
   }
 
-  /** A majority cannot store (or can again): what is not proposed yet is refused, as is what comes. */
+  /** Sets whether no majority can write to disk. While true, queued and incoming batches are rejected. */
   setRefusing(refusing: boolean): void {
     this.refusing = refusing
     if (!refusing) return
     this.o.feed.refuseWaiting()
     this.o.feed.tell()
     const seen = new Set<number>()
-    const given = this.waiting
+    const queued = this.waiting
     this.clear()
-    for (const s of given) {
-      // The oldest of a member stands for those after it.
+    for (const s of queued) {
+      // Rejecting a member's oldest batch also rejects its later ones.
       if (seen.has(s.member)) continue
       seen.add(s.member)
       this.refuse(s.member, s.incarnation, s.number, s.flow)
@@ -239,7 +240,7 @@ export class Leading<T> implements Omit<Source, 'configured'> {
     else this.o.notice(member, incarnation, wireNumber(flow, number))
   }
 
-  private repeatRefusal(member: number, incarnation: number, flow: number): void {
+  private repeatRejection(member: number, incarnation: number, flow: number): void {
     this.o.notice(member, incarnation, wireNumber(flow, this.expected.next(member)))
   }
 }

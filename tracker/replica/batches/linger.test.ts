@@ -1,4 +1,4 @@
-// How long changes wait for company, after cycles of any length.
+// Tests how the linger time adapts to the duration of commit cycles.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,7 +9,7 @@ const after = (linger: Linger, cycles: number, ms: number): number => {
   return linger.ms
 }
 
-test('short cycles change nothing; long ones make changes wait for three of them, up to four times the least', () => {
+test('the linger time is three cycles, clamped between the minimum and four times the minimum', () => {
   const linger = new Linger(2)
   assert.equal(linger.ms, 2)
   assert.equal(after(linger, 100, 0.3), 2)
@@ -18,12 +18,12 @@ test('short cycles change nothing; long ones make changes wait for three of them
   assert.equal(after(linger, 200, 0.3), 2)
 })
 
-test('one long cycle among short ones is no reason to wait', () => {
+test('a single slow cycle does not increase the linger time', () => {
   const linger = new Linger(2)
   after(linger, 50, 0.2)
   assert.equal(after(linger, 1, 3), 2)
 })
 
-test('who wants no company gets none', () => {
+test('a minimum of 0 disables lingering', () => {
   assert.equal(after(new Linger(0), 50, 10), 0)
 })

@@ -1,28 +1,28 @@
-// How long changes gather before they leave together. A cycle (propose, write, tell) has a fixed price, so
-// where cycles take long, because the cores are busy or the disk is slow, more company is waited for: it
-// costs nobody much, and frees the cores. Refuses: clocks; it is told how long a cycle took.
+// Adaptive linger time: how long changes accumulate before they are sent as a batch. A cycle (propose, write,
+// notify) has a fixed cost. When cycles are slow because of busy CPUs or a slow disk, lingering longer adds
+// little relative latency and saves CPU.
 
-/** So many cycles as of late are waited for. */
+/** The linger time as a multiple of the average cycle duration. */
 const CYCLES = 3
-/** Share of the newest cycle in what is known of them. */
-const NEWEST = 1 / 8
-/** At most, in units of the least. */
-const MOST = 4
+/** Weight of the latest cycle in the exponential moving average. */
+const SMOOTHING = 1 / 8
+/** Maximum linger time as a multiple of the minimum. */
+const MAX_FACTOR = 4
 
 export class Linger {
-  private readonly leastMs: number
+  private readonly minMs: number
   private cycleMs = 0
   ms: number
 
-  /** `leastMs`: `--linger`. */
-  constructor(leastMs: number) {
-    this.leastMs = leastMs
-    this.ms = leastMs
+  /** The minimum linger time comes from `--linger`. */
+  constructor(minMs: number) {
+    this.minMs = minMs
+    this.ms = minMs
   }
 
-  /** From the beginning of a cycle to the end of its write. */
+  /** Records a cycle's duration, from its start to the end of its disk write. */
   took(ms: number): void {
-    this.cycleMs += (ms - this.cycleMs) * NEWEST
-    this.ms = Math.min(Math.max(CYCLES * this.cycleMs, this.leastMs), MOST * this.leastMs)
+    this.cycleMs += (ms - this.cycleMs) * SMOOTHING
+    this.ms = Math.min(Math.max(CYCLES * this.cycleMs, this.minMs), MAX_FACTOR * this.minMs)
   }
 }

@@ -1,6 +1,6 @@
-// Who waits for which entry: single proposals (settings, access lists, membership) from their proposal to
-// their fate. Refuses: to guess. An entry that its leader may have sent is "unknown" until the log says what
-// stands in its place.
+// Tracks standalone proposals (settings, access lists, membership) until their outcome is known. A proposal
+// is reported as rejected only once another entry is applied at its index. If that cannot be determined, the
+// outcome is 'unknown'.
 
 import type { Entry } from '@skep/raft'
 import { ENTRY_NORMAL } from '@skep/raft'
@@ -10,18 +10,18 @@ type Done = (outcome: Outcome) => void
 type Waiting = { readonly index: number; readonly term: number; readonly done: Done }
 
 export class Proposals {
-  /** Proposed since the last Ready, in order; null: somebody else keeps account of it. */
+  /** Proposals since the last Ready, in order. `done` is null if the outcome is tracked elsewhere. */
   private unplaced: { readonly term: number; readonly change: boolean; readonly done: Done | null }[] = []
   private readonly waiting: Waiting[] = []
 
-  /** The core took a proposal in `term`; `change`: of the configuration. */
+  /** Records a proposal that the core accepted in `term`. `change` is true for a configuration change. */
   took(term: number, change: boolean, done: Done | null): void {
     this.unplaced.push({ term, change, done })
   }
 
   /**
-   * Entries of a Ready. Only the leader of a term makes entries of it: ours lie in the order in which they
-   * were proposed.
+   * Matches new proposals to the entries of a Ready to learn their indexes. Only a term's leader creates its
+   * entries, so they appear in proposal order.
    */
   place(entries: readonly Entry[]): void {
     if (this.unplaced.length === 0) return
@@ -32,7 +32,7 @@ export class Proposals {
       const found = entries.findIndex((e, i) => i >= from && e.term === term && isOurs(e, change))
       at.set(key, found < 0 ? entries.length : found + 1)
       if (done === null) continue
-      // Gone before it was seen: its appends may be on their way all the same.
+      // The entry was overwritten before this Ready, but it may already have been sent to followers.
       if (found < 0) done('unknown')
       else this.waiting.push({ index: entries[found]!.index, term, done })
     }
@@ -40,22 +40,22 @@ export class Proposals {
     this.waiting.sort((a, b) => a.index - b.index)
   }
 
-  /** An entry was applied. */
+  /** Resolves the proposals up to an applied entry. */
   settle(index: number, term: number): void {
     for (let w = this.waiting[0]; w !== undefined && w.index <= index; w = this.waiting[0]) {
       this.waiting.shift()
-      // Another term's entry in its place: ours was never committed and never will be.
+      // Another term's entry is at its index, so the proposal can never commit.
       w.done(w.index === index && w.term === term ? 'committed' : 'refused')
     }
   }
 
-  /** The state came as a snapshot, as of `index`: what was decided on the way was not told. */
+  /** Resolves the proposals up to `index` as 'unknown', because a snapshot skipped their entries. */
   skip(index: number): void {
     while (this.waiting[0] !== undefined && this.waiting[0].index <= index)
       this.waiting.shift()!.done('unknown')
   }
 
-  /** Whoever still waits hears "unknown". */
+  /** Resolves all pending proposals as 'unknown'. */
   abandon(): void {
     for (const w of this.waiting.splice(0)) w.done('unknown')
     this.unplaced = this.unplaced.map((u) => {
@@ -66,8 +66,8 @@ export class Proposals {
 }
 
 /**
- * A new leader's own empty entry is nobody's proposal; an empty change of configuration is one: leaving a
- * joint one.
+ * Returns true if the entry can be a proposal of that kind. A new leader's empty entry is not a proposal. An
+ * empty configuration change is one: it leaves a joint configuration.
  */
 const isOurs = (entry: Entry, change: boolean): boolean =>
   change ? entry.type !== ENTRY_NORMAL : entry.type === ENTRY_NORMAL && entry.data.byteLength > 0

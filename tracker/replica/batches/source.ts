@@ -1,22 +1,21 @@
-// What the loop asks whoever makes entries, and tells it.
-// Refuses: to know what an entry holds.
+// The interface between the Raft loop and the code that produces entries. Entries are opaque to the loop.
 
 import type { ConfState, Entry } from '@skep/raft'
 
-/** Where entries come from while this replica leads. */
+/** Supplies entries while this replica is the leader. */
 export interface Source {
   /**
-   * When the next entry is due, milliseconds: at most `nowMs` when it is. Infinity: not before something
-   * happens.
+   * Returns the time at which the next entry is due. A result at or before `nowMs` means now. Infinity means
+   * that nothing is scheduled.
    */
   due(nowMs: number): number
-  /** The next entry, copied by the caller, or null. */
+  /** Returns the next entry, which the caller copies, or null if there is none. */
   next(nowMs: number): Uint8Array | null
-  /** What became of it: false: never appended, try again later. */
+  /** Reports whether that entry was appended. If it was not, offer it again later. */
   proposed(appended: boolean): void
-  /** This replica leads, and has applied all that was before; called again after each loss. */
+  /** Called each time this replica has become leader and applied the entries of earlier terms. */
   leading(nowMs: number): void
   lost(): void
-  /** Who is a member now: by an applied entry, or by a snapshot (null). */
+  /** Called when the configuration changes. `entry` is the applied change, or null for a snapshot. */
   configured?(confState: ConfState, entry: Entry | null): void
 }

@@ -1,6 +1,5 @@
-// Whether this member may stand and vote yet, and when it stands. Built on Election, which knows only times;
-// here is what the member knows: who led last, and that a restarted voter has promised its silence.
-// Refuses: to campaign itself, and clocks.
+// Decides when this member may vote and when it should campaign. Combines the timing rules in election.ts
+// with the member's state: the last leader, and the wait after a restart that protects that leader's lease.
 
 import { MSG_TIMEOUT_NOW, MSG_VOTE } from '@skep/raft/message.ts'
 import { Election, type ElectionTimes, rankOf } from './election.ts'
@@ -9,20 +8,25 @@ const MSG_PRE_VOTE = 17
 
 export type CandidacyOptions = ElectionTimes & {
   readonly id: number
-  /** Who goes first among those that are there: the highest. */
+  /** Returns a member's priority. The member with the highest one campaigns first. */
   readonly preference: (id: number) => number
-  /** It has never run before, or is alone: nobody was promised anything. */
+  /** True on the first start or for a single member, when no leader's lease can depend on this member. */
   readonly quiet: boolean
 }
 
 export class Candidacy {
   readonly election: Election
   private readonly o: CandidacyOptions
-  /** A restarted voter may have promised a leader its silence: it is kept until then. */
+  /**
+   * A restarted voter neither votes nor campaigns before this time, because a leader's lease may still depend
+   * on it.
+   */
   private readonly silentUntilMs: number
   private lastLeader = 0
   campaigns = 0
-  /** Votes and requests to stand that came too soon after a restart. */
+  /**
+   * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
+   */
   unheard = 0
 
   constructor(options: CandidacyOptions, nowMs: number) {
@@ -32,12 +36,12 @@ export class Candidacy {
     this.silentUntilMs = options.quiet ? Number.NEGATIVE_INFINITY : nowMs + this.election.timeoutMs
   }
 
-  /** Who leads now; 0: nobody, and the last one is the one that is silent. */
+  /** Records the current leader. For 0 the previous leader is kept, because it is the one presumed dead. */
   follows(leader: number): void {
     if (leader !== 0) this.lastLeader = leader
   }
 
-  /** Is a message of that type one that this member must not hear yet? */
+  /** Returns true if a message of this type must be ignored because the member has just restarted. */
   isDeafTo(type: number, nowMs: number): boolean {
     if (nowMs >= this.silentUntilMs) return false
     if (type !== MSG_VOTE && type !== MSG_PRE_VOTE && type !== MSG_TIMEOUT_NOW) return false
@@ -45,17 +49,20 @@ export class Candidacy {
     return true
   }
 
-  /** When it stands (again) if nothing is heard before, or when to ask again; milliseconds. */
-  at(whoVotes: () => readonly number[], nowMs: number): number {
-    // Asked in every turn: while a leader is heard, nobody is ranked.
+  /**
+   * Returns the time of the next campaign if no leader is heard before then, or the time at which to check
+   * again.
+   */
+  at(getVoters: () => readonly number[], nowMs: number): number {
+    // Fast path, since this runs on every iteration: skip the ranking while the leader is alive.
     if (nowMs < this.election.earliestMs) return this.election.earliestMs
-    const voters = whoVotes()
+    const voters = getVoters()
     const { id, preference } = this.o
     const rank = rankOf({ id, voters, leader: this.lastLeader, preference })
     return Math.max(this.election.at(rank, voters.length), this.silentUntilMs)
   }
 
-  /** It stands now. True: for the first time since a leader was heard. */
+  /** Records a campaign. Returns true if it is the first since a leader was heard. */
   stands(nowMs: number): boolean {
     this.election.stood(nowMs)
     this.campaigns++

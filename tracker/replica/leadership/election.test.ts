@@ -1,13 +1,13 @@
-// Who stands when, who may lead next, and who cannot store: as text cases.
+// Tests election timing, the choice of a transfer target and disk readiness votes.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
 import { Election, rankOf } from './election.ts'
-import { Handover, successor } from './handover.ts'
+import { LeadershipTransfer, successor } from './handover.ts'
 import { ReadyVotes } from './ready-votes.ts'
 
-test('elections', async () => {
+test('election timing (testdata/election.txt)', async () => {
   let election = new Election({ tickMs: 100, electionTicks: 20 }, 0)
   await runCases(new URL('testdata/election.txt', import.meta.url), (c) => {
     const voters = integersOption(c, 'voters')
@@ -47,7 +47,7 @@ test('elections', async () => {
   })
 })
 
-test('the ready vote counts what is said, for a while, in both configurations', () => {
+test('disk failure reports expire and count in both halves of a joint configuration', () => {
   const votes = new ReadyVotes(2000)
   const conf = (voters: number[], votersOutgoing: number[] = []) => ({
     ...{ voters, votersOutgoing, learners: [], learnersNext: [], autoLeave: false },
@@ -69,7 +69,7 @@ const progress = (id: number, match: number, more = {}) => ({
   ...{ isLearner: false, pendingSnapshot: 0, ...more },
 })
 
-test('the successor answers, votes, can store, and is not far behind; the preferred one of those', () => {
+test('the successor is the preferred voter among those that are active, healthy and caught up', () => {
   const all = [
     progress(1, 100),
     progress(2, 95),
@@ -93,9 +93,9 @@ test('the successor answers, votes, can store, and is not far behind; the prefer
   )
 })
 
-test('a handover waits for what is proposed, asks once, and gives up in time', () => {
+test('a leadership transfer waits for proposals to apply, is requested once, and times out', () => {
   const facts = { nowMs: 0, leads: true, term: 3, applied: 9, lastIndex: 10, transferee: 0 }
-  const h = new Handover(2, 3, 2000)
+  const h = new LeadershipTransfer(2, 3, 2000)
   const both = [progress(1, 10), progress(2, 10)]
   assert.equal(h.step({ ...facts, progress: both }).kind, 'wait', 'not applied yet')
   assert.equal(h.step({ ...facts, applied: 10, progress: [progress(2, 9)] }).kind, 'wait')
@@ -104,7 +104,7 @@ test('a handover waits for what is proposed, asks once, and gives up in time', (
   assert.equal(h.step({ ...facts, leads: false, progress: [] }).kind, 'done')
   assert.equal(h.step({ ...facts, term: 4, progress: both }).kind, 'done')
   assert.match(JSON.stringify(h.step({ ...facts, progress: both })), /did not take over/)
-  const slow = new Handover(2, 3, 2000)
+  const slow = new LeadershipTransfer(2, 3, 2000)
   const behind = slow.step({ ...facts, nowMs: 2000, applied: 10, progress: [progress(2, 3)] })
   assert.match(JSON.stringify(behind), /7 entries behind/)
 })

@@ -1,19 +1,19 @@
-// When to stand for election. Raft alone elects; here is only who tries first and how soon, so that the
-// silence after a leader's death has a bound instead of a random length. Refuses: clocks and messages; and to
-// try while others may still believe in the leader.
+// Election timing. Raft still decides elections; this module only sets which member campaigns first and when.
+// That bounds the outage after a leader failure, unlike randomized timeouts. No member campaigns while others
+// may still consider the leader alive.
 
-export type Standing = {
+export type RankInput = {
   readonly id: number
-  /** Of both configurations while one is left for the other. */
+  /** All voters, including the outgoing ones of a joint configuration. */
   readonly voters: readonly number[]
-  /** Last known leader: it is the one that is silent. 0: none known. */
+  /** The last known leader, which is presumed dead, or 0 if there is none. */
   readonly leader: number
-  /** Who goes first among those that are there: the highest. */
+  /** Returns a member's priority. The member with the highest one campaigns first. */
   readonly preference: (id: number) => number
 }
 
-/** 0: tries first; -1: does not vote. */
-export const rankOf = (s: Standing): number => {
+/** Returns this member's position in the campaign order, starting at 0, or -1 if it is not a voter. */
+export const rankOf = (s: RankInput): number => {
   const mine = s.preference(s.id)
   if (!s.voters.includes(s.id)) return -1
   const others = s.voters.filter((v) => v !== s.id && v !== s.leader)
@@ -21,17 +21,19 @@ export const rankOf = (s: Standing): number => {
 }
 
 /**
- * Beyond an election timeout before the first try, in ticks and at most in milliseconds: others may have
- * heard the leader's last word a little later, and until their own timeout is over they do not answer.
+ * Extra wait after the election timeout before the first campaign, in ticks and capped in milliseconds. Other
+ * members may have heard from the leader slightly later, and they ignore vote requests until their own
+ * timeout ends.
  */
-const [MARGIN_TICKS, MARGIN_MOST_MS] = [1.5, 20]
+const [MARGIN_TICKS, MAX_MARGIN_MS] = [1.5, 20]
 /**
- * Ranks try a tick apart, but the first time after a leader's end at most so many milliseconds: whoever
- * lacks its last entry cannot win, and clients wait. Members far apart may split that vote, not the next.
+ * Maximum spacing between ranks in the first round after a leader failure. Later rounds are a full tick
+ * apart. The short spacing limits the outage if the first candidate lacks the last entry and cannot win.
+ * Distant members may split the first vote, but not the next.
  */
-const RANK_MOST_MS = 40
-/** After so many tries the time between them doubles, at most twice: nobody is there to hear. */
-const PATIENT_TRIES = 4
+const MAX_RANK_SPACING_MS = 40
+/** The retry interval doubles after each run of this many campaigns, at most twice. */
+const TRIES_PER_BACKOFF = 4
 
 export type ElectionTimes = { readonly tickMs: number; readonly electionTicks: number }
 
@@ -42,19 +44,19 @@ export class Election {
   private lastMs = Number.NEGATIVE_INFINITY
   private notBeforeMs = Number.NEGATIVE_INFINITY
 
-  /** `heardMs`: when a leader was, or may have been, heard last. */
+  /** `heardMs` is the last time at which a leader was, or may have been, heard. */
   constructor(times: ElectionTimes, heardMs: number) {
     this.times = times
     this.heardMs = heardMs
   }
 
-  /** There was no leader yet that anybody could believe in: the first try need not wait. */
+  /** Skips the initial timeout, because there has never been a leader. */
   never(nowMs: number): void {
     this.heardMs = nowMs - this.timeoutMs - this.marginMs
     this.notBeforeMs = nowMs
   }
 
-  /** The next try is, or the last one was, the first since a leader was heard. */
+  /** True if at most one campaign has started since a leader was heard. */
   get first(): boolean {
     return this.tries <= 1
   }
@@ -64,33 +66,34 @@ export class Election {
   }
 
   private get marginMs(): number {
-    return Math.min(MARGIN_TICKS * this.times.tickMs, MARGIN_MOST_MS)
+    return Math.min(MARGIN_TICKS * this.times.tickMs, MAX_MARGIN_MS)
   }
 
-  /** Nobody stands before then, whatever its rank. */
+  /** Earliest time at which any rank may campaign. */
   get earliestMs(): number {
     return this.heardMs + this.timeoutMs
   }
 
-  /** The leader gave a sign of life, or this member has just voted, or leads. */
+  /** Resets the election timer: the leader was heard, or this member has voted or is the leader. */
   heard(nowMs: number): void {
     this.heardMs = nowMs
     this.tries = 0
     this.lastMs = Number.NEGATIVE_INFINITY
   }
 
-  /** Somebody else stands: one turn of patience. */
+  /** Postpones campaigning by one round, because another member is campaigning. */
   rival(nowMs: number, voters: number): void {
     this.notBeforeMs = nowMs + voters * this.times.tickMs
   }
 
-  /** When to stand (again), milliseconds of this member's clock. */
+  /** Returns the time of the next campaign on this member's clock. */
   at(rank: number, voters: number): number {
     if (rank < 0) return Number.POSITIVE_INFINITY
     const { tickMs } = this.times
-    const turnMs = this.tries === 0 ? rank * Math.min(tickMs, RANK_MOST_MS) : (voters + rank) * tickMs
-    const first = this.earliestMs + this.marginMs + turnMs
-    const doubled = Math.min(2, Math.floor(this.tries / PATIENT_TRIES))
+    const rankDelayMs =
+      this.tries === 0 ? rank * Math.min(tickMs, MAX_RANK_SPACING_MS) : (voters + rank) * tickMs
+    const first = this.earliestMs + this.marginMs + rankDelayMs
+    const doubled = Math.min(2, Math.floor(this.tries / TRIES_PER_BACKOFF))
     const again = this.lastMs + voters * tickMs * 2 ** doubled
     return Math.max(first, again, this.notBeforeMs + rank * tickMs)
   }

@@ -1,11 +1,13 @@
-// What a follower or learner may answer from its own table: grants of the leader, each with the commit index
-// that must have been applied before it counts. Refuses: to grant anything by itself, or over the end of a
-// term.
+// Read leases of a follower or learner. The leader grants them, and each grant takes effect once its commit
+// index is applied. Grants do not outlive their term.
 
 import { followerLeaseUntil, type LeaseGrant } from './lease.ts'
 
-/** Grants that wait for their commit index, at most: a member that far behind waits for the newest anyway. */
-const WAITING = 64
+/**
+ * Maximum number of grants waiting for their commit index. When the list is full, the newest grant replaces
+ * the last one.
+ */
+const MAX_PENDING_GRANTS = 64
 
 export class Grants {
   private readonly leaseMs: number
@@ -16,13 +18,13 @@ export class Grants {
     this.leaseMs = leaseMs
   }
 
-  /** Another term or another leader. */
+  /** Discards all grants. Called when the term or the leader changes. */
   clear(): void {
     this.until = Number.NEGATIVE_INFINITY
     this.waiting = []
   }
 
-  /** A frame of the leader, stepped in this term. */
+  /** Adds the grant from a leader's frame of the current term. */
   add(grant: LeaseGrant, applied: number): void {
     const untilMs = followerLeaseUntil(grant, Number.POSITIVE_INFINITY, this.leaseMs)
     if (!(untilMs > this.until)) return
@@ -31,14 +33,17 @@ export class Grants {
       return
     }
     const last = this.waiting.at(-1)
-    // Frames may be reordered: an older one, or one that grants no more, adds nothing.
+    // Frames may be reordered. Ignore a grant for an older commit index, and keep the later expiry for the
+    // same one.
     if (last !== undefined && grant.commit <= last.commit) {
       if (grant.commit === last.commit) last.untilMs = Math.max(last.untilMs, untilMs)
-    } else if (this.waiting.length < WAITING) this.waiting.push({ commit: grant.commit, untilMs })
-    else this.waiting[WAITING - 1] = { commit: grant.commit, untilMs }
+    } else if (this.waiting.length < MAX_PENDING_GRANTS) this.waiting.push({ commit: grant.commit, untilMs })
+    else this.waiting[MAX_PENDING_GRANTS - 1] = { commit: grant.commit, untilMs }
   }
 
-  /** Until when reads may be answered, given what is applied; -Infinity: not at all. */
+  /**
+   * Returns the time until which reads may be served at index `applied`, or -Infinity if there is no lease.
+   */
   untilMs(applied: number): number {
     while (this.waiting[0] !== undefined && this.waiting[0].commit <= applied)
       this.until = Math.max(this.until, this.waiting.shift()!.untilMs)

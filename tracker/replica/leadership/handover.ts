@@ -1,33 +1,32 @@
-// A planned move of leadership: nothing new is proposed, what is proposed gets applied, the target catches
-// up, and only then Raft is asked to move. So nothing is lost, and no request waits longer than the vote
-// takes. Refuses: clocks, messages, and to hold back proposals without an end: a target that does not get
-// there in time is given up.
+// Graceful leadership transfer. The leader stops proposing, applies what it has proposed and waits for the
+// target to catch up, then asks Raft to transfer. No proposal is lost, and requests are delayed only briefly.
+// The transfer fails if the target does not catch up in time.
 
 import type { Progress } from '@skep/raft'
 
-export type HandoverFacts = {
+export type LeadershipTransferInput = {
   readonly nowMs: number
   readonly leads: boolean
   readonly term: number
   readonly applied: number
   readonly lastIndex: number
   readonly progress: readonly Progress[]
-  /** Raft's own idea of a transfer under way; 0: none. */
+  /** Target of the transfer in progress in the Raft core, or 0 for none. */
   readonly transferee: number
 }
 
-export type HandoverStep =
+export type LeadershipTransferStep =
   | { readonly kind: 'wait' }
-  /** Ask Raft to move leadership there, now. */
+  /** Ask Raft to transfer leadership to `to` now. */
   | { readonly kind: 'move'; readonly to: number }
   | { readonly kind: 'done' }
   | { readonly kind: 'failed'; readonly why: string }
 
-export class Handover {
+export class LeadershipTransfer {
   readonly to: number
   private readonly term: number
   private readonly untilMs: number
-  private asked = false
+  private requested = false
 
   constructor(to: number, term: number, untilMs: number) {
     this.to = to
@@ -35,9 +34,9 @@ export class Handover {
     this.untilMs = untilMs
   }
 
-  step(f: HandoverFacts): HandoverStep {
+  step(f: LeadershipTransferInput): LeadershipTransferStep {
     if (!f.leads || f.term !== this.term) return { kind: 'done' }
-    if (this.asked) {
+    if (this.requested) {
       if (f.transferee !== 0) return { kind: 'wait' }
       return { kind: 'failed', why: `member ${this.to} did not take over in time` }
     }
@@ -45,7 +44,7 @@ export class Handover {
     if (target === undefined || target.isLearner)
       return { kind: 'failed', why: `member ${this.to} is not a voter` }
     if (f.applied === f.lastIndex && target.match === f.lastIndex) {
-      this.asked = true
+      this.requested = true
       return { kind: 'move', to: this.to }
     }
     if (f.nowMs < this.untilMs) return { kind: 'wait' }
@@ -60,8 +59,8 @@ export class Handover {
 }
 
 /**
- * Who should lead next: of the voters that answer, can store and are at most `lag` entries behind, the
- * preferred one; 0: nobody.
+ * Returns the most preferred voter that is active, passes `fit` and is at most `lag` entries behind. Returns
+ * 0 if there is none.
  */
 export const successor = (
   self: number,

@@ -1,4 +1,4 @@
-// Who is sent entries around the end of a joint configuration.
+// Tests which members are sent entries when the cluster leaves a joint configuration.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -10,7 +10,7 @@ const conf = (voters: number[], learners: number[], votersOutgoing: number[] = [
 })
 const all = (end: JointEnd, commit: number): number[] => [1, 2, 3].filter((to) => end.admits(to, commit))
 
-test('who has lost its vote is sent nothing after the end until something after it is committed', () => {
+test('demoted voters get no entries after leaving a joint configuration until a later entry commits', () => {
   const end = new JointEnd(conf([1, 2, 3], []), 10)
   assert.deepEqual(all(end, 11), [1, 2, 3])
   end.configured(conf([1], [], [1, 2, 3]), 20)
@@ -20,7 +20,7 @@ test('who has lost its vote is sent nothing after the end until something after 
   assert.deepEqual(all(end, 26), [1, 2, 3])
 })
 
-test('a learner of a cluster that has just started waits for the first commit', () => {
+test('after a restart, a learner gets no entries until the first commit', () => {
   const end = new JointEnd(conf([1, 2], [3]), 7)
   assert.deepEqual(all(end, 7), [1, 2])
   assert.deepEqual(all(end, 8), [1, 2, 3])
@@ -28,7 +28,7 @@ test('a learner of a cluster that has just started waits for the first commit', 
   assert.deepEqual(all(end, 9), [1, 2, 3])
 })
 
-test('an end is under way until it is decided, or somebody else leads', async () => {
+test('leaving is in progress until the proposal is decided or leadership changes', async () => {
   const end = new JointEnd(conf([1, 2, 3], []), 1)
   const [first, second] = [Promise.withResolvers<string>(), Promise.withResolvers<string>()]
   end.proposed(first.promise)

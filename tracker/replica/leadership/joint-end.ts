@@ -1,21 +1,27 @@
-// The end of a joint configuration, so that those who stay can elect a leader whatever is lost meanwhile. A
-// member counts by the configuration it knows to be committed. After a crash it may have forgotten that the
-// joint one is over, and needs votes of those who went; they give none to a shorter log, and do not stand. So
-// nothing is proposed behind the end before it is applied, and whoever has no vote is sent nothing newer
-// before a majority of those who stay has something newer on disk: with it, that it is over. Refuses: to
-// decide when a joint configuration ends (membership/plan.ts).
+// Keeps the cluster able to elect a leader while it leaves a joint configuration. membership/plan.ts decides
+// when to leave.
+//
+// A member uses the last configuration that it knows to be committed. After a crash it may have lost the
+// commit index and fall back to the joint one, so it needs votes from outgoing members. Those do not vote for
+// a shorter log and do not campaign themselves. Two rules prevent this deadlock:
+// - Nothing is proposed after the leave-joint entry until that entry is applied.
+// - Non-voters get no later entries until one is committed. A majority of the remaining voters has then
+//   persisted the end of the joint configuration.
 
 import type { ConfState } from '@skep/raft'
 
 export class JointEnd {
-  /** Resolves when the end that this member has proposed is decided; null: none is under way. */
+  /** Resolves when this member's leave-joint proposal is decided. Null if there is none in progress. */
   underWay: Promise<void> | null = null
   private joint = false
-  /** Who is sent entries until one after `index` is committed; null: everybody. */
+  /** The only members that are sent entries until an entry after `index` commits. Null means all members. */
   private voters: ReadonlySet<number> | null = null
   private index = 0
 
-  /** After a start or a snapshot it is not known how long `confState` has been in force. */
+  /**
+   * Starts with the restriction active, because after a restart or snapshot the age of `confState` is
+   * unknown.
+   */
   constructor(confState: ConfState, applied: number) {
     this.joint = confState.votersOutgoing.length > 0
     this.begin(confState, applied)
@@ -33,19 +39,19 @@ export class JointEnd {
     this.underWay = decided
   }
 
-  /** Leadership has changed: what was proposed under the last one holds up nobody. */
+  /** Stops waiting for the proposal. Called when leadership changes. */
   forget(): void {
     this.underWay = null
   }
 
-  /** Entry `index` has led to this configuration. */
+  /** Records the configuration that resulted from entry `index`. */
   configured(confState: ConfState, index: number): void {
     const joint = confState.votersOutgoing.length > 0
     if (this.joint && !joint) this.begin(confState, index)
     this.joint = joint
   }
 
-  /** May `to` be sent entries? `commit`: the index up to which all is committed. */
+  /** Returns true if `to` may be sent entries at commit index `commit`. */
   admits(to: number, commit: number): boolean {
     if (this.voters !== null && commit > this.index) this.voters = null
     return this.voters === null || this.voters.has(to)

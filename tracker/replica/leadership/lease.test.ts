@@ -1,10 +1,10 @@
-// The lease holds where it must not be broken: never past the moment another leader could be elected.
+// Tests that a lease never lasts until another leader could be elected.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { ClusterClock } from '../batches/cluster-clock.ts'
-import { followerLeaseUntil, leaderLeaseUntil, leaseMs, NO_REIGN, reignNow } from './lease.ts'
+import { currentTenure, followerLeaseUntil, leaderLeaseUntil, leaseMs, NO_TENURE } from './lease.ts'
 
 const conf = (voters: number[], votersOutgoing: number[] = []) => ({
   voters,
@@ -26,37 +26,37 @@ const facts = {
   transferred: false,
 }
 
-test('a leader counts from the newest own time that a majority echoed', () => {
+test("a leader's lease starts at its latest timestamp that a majority has echoed", () => {
   assert.equal(facts.leaseMs, 1710)
   assert.equal(leaderLeaseUntil(facts), 900 + 1710)
   assert.equal(leaderLeaseUntil({ ...facts, confState: conf([1, 2, 3, 4, 5]) }), 400 + 1710)
   assert.equal(leaderLeaseUntil({ ...facts, confState: conf([1, 4, 5]) }), Number.NEGATIVE_INFINITY)
 })
 
-test('both configurations of a joint one must have echoed', () => {
+test('a joint configuration needs echoes from a majority of both halves', () => {
   assert.equal(leaderLeaseUntil({ ...facts, confState: conf([1, 2, 4], [1, 3, 5]) }), 400 + 1710)
   assert.equal(leaderLeaseUntil({ ...facts, confState: conf([1], [1, 4, 5]) }), Number.NEGATIVE_INFINITY)
 })
 
-test('no lease before an own entry is applied, nor after TimeoutNow; alone it has no end', () => {
+test("no lease before an entry of the term is applied or after TimeoutNow; a single voter's lease never ends", () => {
   assert.equal(leaderLeaseUntil({ ...facts, ownTermApplied: false }), Number.NEGATIVE_INFINITY)
   assert.equal(leaderLeaseUntil({ ...facts, transferred: true }), Number.NEGATIVE_INFINITY)
   assert.equal(leaderLeaseUntil({ ...facts, confState: conf([1]) }), Number.POSITIVE_INFINITY)
 })
 
-test('a leader that leads but does not vote counts only voters', () => {
+test('a leader that is not a voter does not count itself', () => {
   assert.equal(leaderLeaseUntil({ ...facts, confState: conf([2, 3]) }), 400 + 1710)
 })
 
-test('a follower counts from its own echoed time, less the age of the leader’s lease, once it has applied', () => {
+test("a follower's lease starts at its echoed timestamp minus the lease age, once the commit index is applied", () => {
   const grant = { echoMs: 5000, ageMs: 300, commit: 77 }
   assert.equal(followerLeaseUntil(grant, 77, 1710), 6410)
   assert.equal(followerLeaseUntil(grant, 76, 1710), Number.NEGATIVE_INFINITY)
 })
 
 /**
- * A voter that echoed time t will not vote for another before an election timeout has passed on its clock.
- * With clocks that differ in rate by up to 5 %, the leader's lease ends before a majority could have voted.
+ * A voter that echoed a timestamp does not vote for another member until an election timeout has passed on
+ * its own clock. With clock rates that are off by up to 5 %, the lease must end before a majority could vote.
  */
 test('with drifting clocks no lease outlives the earliest possible election', () => {
   const rate = fc.double({ min: 0.95, max: 1.05, noNaN: true })
@@ -66,8 +66,8 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
       rate,
       fc.array(fc.tuple(rate, fc.nat(3000)), { minLength: 2, maxLength: 4 }),
       (own, others) => {
-        // True time 0 is now. Voter i was last heard at true time -ago; the leader's clock then stood at
-        // `at`.
+        // Real time 0 is now. Voter i was last heard at real time -ago, when the leader's clock read -ago *
+        // own.
         const voters = [1, ...others.map((_, i) => i + 2)]
         const echoed = new Map(others.map(([, ago], i) => [i + 2, -ago * own]))
         const until = leaderLeaseUntil({
@@ -78,8 +78,8 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
           leaseMs: leaseMs(20, 100),
         })
         const untilTrue = until / own
-        // A voter times out `election` of its own milliseconds after it was heard; a majority without us
-        // must.
+        // A voter times out `election` ms of its own clock after it was heard. An election needs a majority
+        // that excludes the leader.
         const free = others.map(([r, ago]) => -ago + election / r).sort((a, b) => a - b)
         const needed = Math.floor(voters.length / 2) + 1
         const elected = free[needed - 1]
@@ -89,26 +89,26 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
   )
 })
 
-test('cluster time follows the leader’s clock, never back, never more than a step an entry', () => {
+test("cluster time follows the leader's clock, never goes back, and advances at most one step per entry", () => {
   const clock = new ClusterClock(10_000, 50.5)
   assert.equal(clock.next(50.5), 10_000)
   assert.equal(clock.next(51.4), 10_000)
   assert.equal(clock.next(51.6), 10_001)
   assert.equal(clock.next(40), 10_001)
   assert.equal(clock.next(1051.5), 11_001)
-  // A stall of an hour is not owed.
+  // A one-hour stall is not made up later.
   assert.equal(clock.next(3_600_000), 13_001)
   assert.equal(clock.next(3_600_100), 13_101)
 })
 
-test('a reign begins once its leader is seen to be elected, lasts for its term, and its end is the end', () => {
+test('a leadership period starts shortly after the election and ends with the term or the role', () => {
   const leader = { role: 'leader', term: 7 } as const
-  const reign = reignNow(NO_REIGN, leader, 5000)
-  assert.ok(reign.sinceMs > 5000, 'what is sent to all arrives nearly, not quite, at once')
-  assert.equal(reignNow(reign, leader, 9000), reign)
-  const over = reignNow(reign, { role: 'follower', term: 7 }, 9000)
+  const period = currentTenure(NO_TENURE, leader, 5000)
+  assert.ok(period.sinceMs > 5000, 'what is sent to all arrives nearly, not quite, at once')
+  assert.equal(currentTenure(period, leader, 9000), period)
+  const over = currentTenure(period, { role: 'follower', term: 7 }, 9000)
   assert.equal(over.sinceMs, Number.POSITIVE_INFINITY)
-  assert.ok(reignNow(over, { role: 'leader', term: 9 }, 9500).sinceMs > 9500)
-  // Lost and won again between two looks.
-  assert.ok(reignNow(reign, { role: 'leader', term: 8 }, 9500).sinceMs > 9500)
+  assert.ok(currentTenure(over, { role: 'leader', term: 9 }, 9500).sinceMs > 9500)
+  // Leadership was lost and regained between two checks.
+  assert.ok(currentTenure(period, { role: 'leader', term: 8 }, 9500).sinceMs > 9500)
 })

@@ -9,18 +9,18 @@
 import type { ConfState, Status } from '@skep/raft'
 
 /**
- * Share of the shortest possible election timeout that a lease lasts: clocks may drift by a tenth between
+ * Lease duration as a fraction of the shortest possible election timeout. It allows 10 % clock drift between
  * members.
  */
-const SAFETY = 0.9
+const SAFETY_FACTOR = 0.9
 
-/** How long a lease lasts from the moment it is counted from. */
+/** Returns the lease duration. */
 export const leaseMs = (electionTicks: number, tickMs: number): number =>
-  Math.floor(SAFETY * (electionTicks - 1) * tickMs)
+  Math.floor(SAFETY_FACTOR * (electionTicks - 1) * tickMs)
 
 /**
- * The newest own time that a majority of `voters` has echoed; this member counts as having echoed `nowMs`.
- * -Infinity when no majority has.
+ * Returns the latest local timestamp that a majority of `voters` has echoed, or -Infinity if there is none.
+ * This member counts as having echoed `nowMs`.
  */
 const majorityEcho = (
   voters: readonly number[],
@@ -38,20 +38,23 @@ export type LeaderFacts = {
   readonly self: number
   readonly nowMs: number
   readonly confState: ConfState
-  /** By member: the newest of my times it has echoed in this term. */
+  /** The latest local timestamp that each member has echoed in this term. */
   readonly echoed: ReadonlyMap<number, number>
   readonly leaseMs: number
-  /** An entry of its own term is applied. */
+  /** True once an entry of the leader's own term is applied. */
   readonly ownTermApplied: boolean
-  /** TimeoutNow was sent in this term: somebody may be leader before any timeout. */
+  /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
   readonly transferred: boolean
 }
 
-/** Until when the leader may answer; in both configurations while one is being left for the other. */
+/**
+ * Returns the time at which the leader's lease ends. A joint configuration requires a majority of both
+ * halves.
+ */
 export const leaderLeaseUntil = (f: LeaderFacts): number => {
   if (!f.ownTermApplied || f.transferred) return Number.NEGATIVE_INFINITY
   const { voters, votersOutgoing } = f.confState
-  // Alone, nobody else can be elected.
+  // With a single voter, no other member can be elected.
   if (voters.length === 1 && voters[0] === f.self && votersOutgoing.length === 0)
     return Number.POSITIVE_INFINITY
   const since = Math.min(
@@ -62,38 +65,44 @@ export const leaderLeaseUntil = (f: LeaderFacts): number => {
 }
 
 /**
- * A member's time as the leader of a term. What was sent to all members at once is answered by the one that
- * leads under its lease, and only if it arrived there since: no lease of a former leader held then any more.
- * So whoever led before has answered only what had arrived before, however late that answer leaves (of a
- * process that stood still), and two members never answer the same. A former leader's lease is shorter than
- * the silence that voters keep after its last word, by more than clocks drift; where leadership is moved on
- * purpose, it gives its lease up before it asks the other to stand.
+ * A member's period as the leader of a term. A request that was multicast to all members is answered only by
+ * the lease-holding leader, and only if it arrived after `sinceMs`, when no earlier leader's lease was valid
+ * any more. An earlier leader thus answers only requests that arrived before, even if it was paused and
+ * responds late, so two members never answer the same request.
+ *
+ * This holds because a lease is shorter than the voters' election timeout by more than the clock drift, and
+ * because a leader gives up its lease before a leadership transfer.
  */
-export type Reign = { readonly term: number; readonly sinceMs: number }
-export const NO_REIGN: Reign = { term: 0, sinceMs: Number.POSITIVE_INFINITY }
+export type LeaderTenure = { readonly term: number; readonly sinceMs: number }
+export const NO_TENURE: LeaderTenure = { term: 0, sinceMs: Number.POSITIVE_INFINITY }
 
-/** By so much may what is sent to all members at once arrive later at one than at another, milliseconds. */
+/** Maximum difference between the arrival times of a multicast request at different members. */
 const SPREAD_MS = 50
 
-/** The reign that goes on, begins or is over, given the one before and what the core says now. */
-export const reignNow = (was: Reign, status: Pick<Status, 'role' | 'term'>, nowMs: number): Reign => {
-  if (status.role !== 'leader') return NO_REIGN
-  return was.term === status.term ? was : { term: status.term, sinceMs: nowMs + SPREAD_MS }
+/** Returns the current leadership period, given the previous one and the core's status. */
+export const currentTenure = (
+  previous: LeaderTenure,
+  status: Pick<Status, 'role' | 'term'>,
+  nowMs: number,
+): LeaderTenure => {
+  if (status.role !== 'leader') return NO_TENURE
+  return previous.term === status.term ? previous : { term: status.term, sinceMs: nowMs + SPREAD_MS }
 }
 
-/** What a leader's frame says of its lease. */
+/** The lease information in a leader's frame. */
 export type LeaseGrant = {
-  /** My own newest time that the leader had stepped in this term when it sent this. */
+  /** The receiver's latest timestamp that the leader had processed in this term when it sent the frame. */
   readonly echoMs: number
-  /** How long before sending the leader's lease was last confirmed, milliseconds of its clock. */
+  /** Time since the leader's lease was last confirmed, on the leader's clock at the time of sending. */
   readonly ageMs: number
-  /** The leader's commit index then. */
+  /** The leader's commit index at the time of sending. */
   readonly commit: number
 }
 
 /**
- * Until when a follower or learner may answer, counted from its own echoed time: the frame was sent after
- * that moment, and the leader's lease was then `ageMs` old. Reads must also have applied `commit`.
+ * Returns the time at which a follower's or learner's lease ends, or -Infinity if `commit` is not applied
+ * yet. It counts from the echoed timestamp: the frame was sent after that moment, when the leader's lease was
+ * `ageMs` old.
  */
 export const followerLeaseUntil = (grant: LeaseGrant, appliedIndex: number, lease: number): number =>
   appliedIndex < grant.commit ? Number.NEGATIVE_INFINITY : grant.echoMs + lease - grant.ageMs

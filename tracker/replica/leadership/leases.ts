@@ -1,24 +1,23 @@
-// Until when this member may answer, whatever its role: what frames prove of times, what a leader grants and
-// what a follower is granted (the arithmetic is in lease.ts). Refuses: to carry anything over from one term
-// to the next.
+// Tracks this member's read lease in any role: the timestamps echoed in frames, the grants that a leader
+// sends and those that a follower receives. All state is reset with each term. The arithmetic is in lease.ts.
 
 import type { ConfState, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { Echoes, raftType } from '../transport/echo.ts'
 import { type Frame, RAFT, type Stamp } from '../transport/frame.ts'
 import { Grants } from './follower.ts'
-import { leaderLeaseUntil, NO_REIGN, type Reign, reignNow } from './lease.ts'
+import { currentTenure, type LeaderTenure, leaderLeaseUntil, NO_TENURE } from './lease.ts'
 
 export type LeasesFacts = {
   readonly status: Status
   readonly nowMs: number
   readonly applied: number
   readonly confState: ConfState
-  /** An entry of its own term is applied. */
+  /** True once an entry of the leader's own term is applied. */
   readonly ownTermApplied: boolean
-  /** TimeoutNow was sent in this term. */
+  /** True if TimeoutNow was sent in this term. */
   readonly transferred: boolean
-  /** False: the table is not to be read, whatever the lease. */
+  /** If false, reads must not be served, regardless of the lease. */
   readonly answers: boolean
 }
 
@@ -27,16 +26,16 @@ export class Leases {
   private readonly leaseMs: number
   private readonly grants: Grants
   private readonly keepalive: (to: number) => void
-  /** Who has heard of the lease since it began. */
-  private readonly greeted = new Set<number>()
+  /** Members that have been told about this term's lease. */
+  private readonly notified = new Set<number>()
   private readonly echoes = new Echoes()
   private leader = 0
-  /** What a leader's lease was last counted from, and whether an echo came since. */
-  private counted: LeasesFacts | null = null
+  /** Inputs of the last leader lease computation. `echoed` is true if a frame has arrived since. */
+  private lastInputs: LeasesFacts | null = null
   private echoed = true
-  /** Until when reads may be answered, milliseconds; -Infinity: not now. */
+  /** Time until which reads may be served, or -Infinity if there is no lease. */
   untilMs = Number.NEGATIVE_INFINITY
-  reign: Reign = NO_REIGN
+  reign: LeaderTenure = NO_TENURE
 
   constructor(self: number, leaseMs: number, keepalive: (to: number) => void) {
     this.self = self
@@ -45,21 +44,21 @@ export class Leases {
     this.keepalive = keepalive
   }
 
-  /** The core's term and leader now. True: another term. */
+  /** Updates the term and leader from the core's status. Returns true if the term changed. */
   enter(status: Status): boolean {
-    const fresh = status.term !== this.echoes.term
-    if (fresh || status.leader !== this.leader) this.grants.clear()
+    const newTerm = status.term !== this.echoes.term
+    if (newTerm || status.leader !== this.leader) this.grants.clear()
     this.leader = status.leader
-    if (fresh) {
+    if (newTerm) {
       this.echoes.enter(status.term)
-      this.greeted.clear()
+      this.notified.clear()
     }
-    return fresh
+    return newTerm
   }
 
   /**
-   * A frame, whose Raft message was stepped before. True: a sign of life of the leader that restarted the
-   * election timer.
+   * Processes a frame after its Raft message has been stepped. Returns true if it is an append or heartbeat
+   * from the leader, which resets the election timer.
    */
   stepped(frame: Frame, status: Status, applied: number): boolean {
     const leads = status.role === 'leader'
@@ -75,9 +74,9 @@ export class Leases {
 
   renew(f: LeasesFacts): void {
     const leads = f.status.role === 'leader'
-    this.reign = reignNow(this.reign, f.status, f.nowMs)
-    if (leads && !this.echoed && this.counted !== null && same(f, this.counted)) return
-    this.counted = leads ? f : null
+    this.reign = currentTenure(this.reign, f.status, f.nowMs)
+    if (leads && !this.echoed && this.lastInputs !== null && same(f, this.lastInputs)) return
+    this.lastInputs = leads ? f : null
     this.echoed = false
     if (!f.answers) this.untilMs = Number.NEGATIVE_INFINITY
     else if (leads)
@@ -88,14 +87,16 @@ export class Leases {
         leaseMs: this.leaseMs,
       })
     else this.untilMs = this.grants.untilMs(f.applied)
-    if (leads && f.nowMs < this.untilMs) this.greet()
+    if (leads && f.nowMs < this.untilMs) this.announceLease()
   }
 
-  /** Followers may answer as soon as they hear of a lease: not only with the next heartbeat. */
-  private greet(): void {
+  /**
+   * Announces a new lease immediately, so that followers can serve without waiting for the next heartbeat.
+   */
+  private announceLease(): void {
     for (const id of this.echoes.echoed.keys())
-      if (!this.greeted.has(id) && this.echoes.echoFor(id) >= 0) {
-        this.greeted.add(id)
+      if (!this.notified.has(id) && this.echoes.echoFor(id) >= 0) {
+        this.notified.add(id)
         this.keepalive(id)
       }
   }
@@ -114,14 +115,17 @@ export class Leases {
     return Number.isFinite(age) ? Math.max(0, age) : 0
   }
 
-  /** The member has started anew: its former times mean nothing to it. */
+  /** Discards the timestamps of a member that has restarted, because its clock has a new origin. */
   forget(member: number): void {
     this.echoes.forget(member)
-    this.greeted.delete(member)
+    this.notified.delete(member)
   }
 }
 
-/** Does nothing but time lie between the two? A lease is counted from echoes, not from now. */
+/**
+ * Returns true if the inputs yield the same leader lease. The current time does not matter, because leases
+ * count from echoes.
+ */
 const same = (a: LeasesFacts, b: LeasesFacts): boolean =>
   a.status.term === b.status.term &&
   a.confState === b.confState &&

@@ -1,20 +1,20 @@
-// The ready/error vote: who has said in its frames that its disk takes nothing. When too few are left to
-// store a change, it is refused at once instead of being appended to no end. Refuses: to count silence. A
-// member that is not heard is Raft's affair, not a vote.
+// Tracks which members report in their frames that their disk writes fail. If no majority can store a change,
+// it is rejected immediately instead of being appended. Unreachable members do not count as failing; Raft
+// handles those.
 
 import type { ConfState } from '@skep/raft'
 
 export class ReadyVotes {
-  /** By member: until when its word that it cannot store counts, milliseconds. */
+  /** Expiry time of each member's failure report. */
   private readonly failing = new Map<number, number>()
   private readonly forgetMs: number
 
-  /** `forgetMs`: a word that is not repeated counts this long. */
+  /** A failure report expires after `forgetMs` unless it is repeated. */
   constructor(forgetMs: number) {
     this.forgetMs = forgetMs
   }
 
-  /** What a frame said. True when that is new. */
+  /** Records the readiness flag of a frame. Returns true if the member's state changed. */
   heard(member: number, notReady: boolean, nowMs: number): boolean {
     const was = this.failing.has(member)
     if (notReady) this.failing.set(member, nowMs + this.forgetMs)
@@ -27,7 +27,7 @@ export class ReadyVotes {
     return until === undefined || until < nowMs
   }
 
-  /** Can a majority (of both configurations) not store? */
+  /** Returns true if no majority can write to disk, in either half of a joint configuration. */
   majorityFails(confState: ConfState, nowMs: number): boolean {
     if (this.failing.size === 0) return false
     return [confState.voters, confState.votersOutgoing].some((voters) => {

@@ -1,11 +1,11 @@
-// What a replica begins with: the log of a new cluster, and the end of a log for the core's memory.
-// Refuses: to know who the members are to be; membership/birth.ts decides that.
+// Startup helpers: initialize the log of a new cluster, and read the log's tail for the core's cache.
 
 import type { Entry } from '@skep/raft'
 import type { LogStore } from './log.ts'
 
 /**
- * The first members of a cluster, as the log's own beginning: entry 1 of term 1 is this fact. Safe to repeat.
+ * Initializes an empty log with the cluster's first configuration, as a snapshot at index 1, term 1.
+ * Idempotent.
  */
 export const begin = async (
   log: Pick<LogStore, 'snapshot' | 'createSnapshot' | 'append'>,
@@ -19,11 +19,11 @@ export const begin = async (
   await log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [], snapshot, sync: true })
 }
 
-/** The newest entries of a log, oldest first, as many as fit `mostBytes` (and one more). */
-export const newestEntries = (log: LogStore, mostBytes: number): Entry[] => {
+/** Returns the latest entries, oldest first. Their size may exceed the limit by one entry. */
+export const newestEntries = (log: LogStore, maxBytes: number): Entry[] => {
   const out: Entry[] = []
   let bytes = 0
-  for (let index = log.lastIndex; index >= log.firstIndex && bytes < mostBytes; index--) {
+  for (let index = log.lastIndex; index >= log.firstIndex && bytes < maxBytes; index--) {
     const entry = log.readEntries(index, index + 1, 0)![0]!
     bytes += entry.data.byteLength
     out.push(entry)

@@ -1,4 +1,4 @@
-// Files that go past the page cache hold the bytes that were written, at any length and on any file system.
+// Tests that direct I/O files round-trip at any length and on any file system.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -10,13 +10,13 @@ import { PIECE_BYTES, readBulk, writeBulk } from './bulk-file.ts'
 
 const skip = process.platform !== 'linux' && 'needs the /proc and /dev of Linux'
 
-async function whole(path: string): Promise<Buffer> {
+async function readAll(path: string): Promise<Buffer> {
   const pieces: Buffer[] = []
   for await (const piece of await readBulk(path)) pieces.push(Buffer.from(piece))
   return Buffer.concat(pieces)
 }
 
-test('a file has what was written and not a byte more, whatever its length', async (t) => {
+test('files of any length contain exactly the bytes written', async (t) => {
   const dir = await mkdtemp(join(tmpdir(), 'skep-bulk-'))
   t.after(() => rm(dir, { recursive: true }))
   const path = join(dir, 'file')
@@ -31,15 +31,15 @@ test('a file has what was written and not a byte more, whatever its length', asy
     }
     await file.finish()
     assert.ok(bytes.equals(await readFile(path)), `${length} bytes written`)
-    assert.ok(bytes.equals(await whole(path)), `${length} bytes read`)
+    assert.ok(bytes.equals(await readAll(path)), `${length} bytes read`)
   }
 })
 
-test('a file system that refuses O_DIRECT is read the usual way', { skip }, async () => {
-  assert.deepEqual(await whole('/proc/version'), await readFile('/proc/version'))
+test('reads fall back to buffered I/O if O_DIRECT is not supported', { skip }, async () => {
+  assert.deepEqual(await readAll('/proc/version'), await readFile('/proc/version'))
 })
 
-test('a piece that could not be written fails the next write, and the end', { skip }, async () => {
+test('a failed write is reported by the next write and by finish', { skip }, async () => {
   const file = await writeBulk('/dev/full')
   await assert.rejects(file.write([new Uint8Array(2 * PIECE_BYTES)]), { code: 'ENOSPC' })
   await assert.rejects(file.finish(), { code: 'ENOSPC' })

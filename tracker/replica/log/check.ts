@@ -1,5 +1,6 @@
-// What lies on the disk: read whole at the opening of a log, held against every witness, refused at the first
-// doubt. Refuses: writing. Also keeps the small record that names a snapshot.
+// Verifies the whole log when it is opened, without writing. Cross-checks the meta record, the mark file, the
+// entries' CRC chain and the snapshot, and throws LogDamaged on any inconsistency. Also encodes the snapshot
+// record.
 
 import { crc32 } from 'node:zlib'
 import type { KeyValue, LogDisk } from './disk.ts'
@@ -18,77 +19,83 @@ import {
 } from './record.ts'
 import { snapshotBlobName } from './snapshot.ts'
 
-export type Found = {
+export type CheckedLog = {
   readonly meta: Meta
   readonly mark: Mark | null
   readonly snapshot: SnapshotRecord | null
   readonly identity: Uint8Array | null
   readonly lives: Uint8Array | null
-  /** Bytes of each entry kept, oldest first. */
+  /** Stored size of each entry, oldest first. */
   readonly sizes: number[]
 }
 
-const NOTHING: Point = { index: 0, term: 0, crc: 0 }
-const EMPTY: Meta = {
+const ZERO_POINT: Point = { index: 0, term: 0, crc: 0 }
+const EMPTY_META: Meta = {
   batch: 0,
   synced: 0,
   hardState: { term: 0, vote: 0, commit: 0 },
-  before: NOTHING,
-  last: NOTHING,
+  before: ZERO_POINT,
+  last: ZERO_POINT,
   incarnation: 0,
   snapshotIndex: 0,
   identityCrc: 0,
 }
 
-/** `fresh`: the directory was just made, so that nothing is what must be found. */
+/**
+ * Verifies the log and returns its state. `fresh` means that the directory was just created and must hold no
+ * records.
+ */
 export const checkLog = async (
   disk: LogDisk,
   store: KeyValue,
   group: number,
   fresh: boolean,
-): Promise<Found> => {
-  const damaged = (what: string, place = ''): LogDamaged =>
-    new LogDamaged(place === '' ? disk.place : `${disk.place}, ${place}`, what)
+): Promise<CheckedLog> => {
+  const damaged = (what: string, location = ''): LogDamaged =>
+    new LogDamaged(location === '' ? disk.place : `${disk.place}, ${location}`, what)
   const markBytes = disk.readMark()
   const mark = markBytes === null ? null : decodeMark(markBytes)
   if (markBytes !== null && mark === null && markBytes.some((b) => b !== 0))
     throw damaged('both slots of the mark are unreadable', 'file mark')
   const metaBytes = get(store, metaKey(group), damaged)
   if (metaBytes === undefined) {
-    const left = await entriesIn(store, group, EMPTY, damaged, true)
+    const left = await checkEntries(store, group, EMPTY_META, damaged, true)
     if (mark !== null || left.length > 0) throw damaged('the store has lost its records')
-    return { meta: EMPTY, mark: null, snapshot: null, identity: null, lives: null, sizes: [] }
+    return { meta: EMPTY_META, mark: null, snapshot: null, identity: null, lives: null, sizes: [] }
   }
   const meta = decodeMeta(metaBytes)
   if (meta === null) throw damaged('the meta record is altered', 'meta record')
   if (fresh) throw damaged('records lie in a directory without a format file')
-  if (mark === null && !holdsNothing(meta)) throw damaged('the mark is missing', 'file mark')
-  if (mark !== null) agree(meta, mark, damaged)
+  if (mark === null && !isInitialMeta(meta)) throw damaged('the mark is missing', 'file mark')
+  if (mark !== null) checkAgainstMark(meta, mark, damaged)
   if (meta.last.index < meta.hardState.commit)
     throw damaged(
       `the log ends at ${meta.last.index}, but ${meta.hardState.commit} was committed`,
       'meta record',
     )
-  const sizes = await entriesIn(store, group, meta, damaged, false)
-  const snapshot = await snapshotIn(disk, store, group, meta, damaged)
+  const sizes = await checkEntries(store, group, meta, damaged, false)
+  const snapshot = await checkSnapshot(disk, store, group, meta, damaged)
   if (meta.before.index > (snapshot?.index ?? 0))
     throw damaged(`entries up to ${meta.before.index} are gone without a snapshot of them`)
   const sealed = get(store, identityKey(group), damaged)
   if ((sealed === undefined ? 0 : crc32(sealed)) !== meta.identityCrc)
     throw damaged('the record of who this replica is is missing or altered', 'identity record')
   const identity = sealed === undefined ? null : Uint8Array.from(sealed)
-  const told = get(store, livesKey(group), damaged)
-  const lives = told === undefined ? null : Uint8Array.from(told)
+  const storedIncarnations = get(store, livesKey(group), damaged)
+  const lives = storedIncarnations === undefined ? null : Uint8Array.from(storedIncarnations)
   return { meta, mark, snapshot, identity, lives, sizes }
 }
 
-/** Each start writes a batch and then the mark, and nothing else until that is on disk. */
-const holdsNothing = ({ hardState, last, incarnation, snapshotIndex, identityCrc }: Meta): boolean =>
+/**
+ * Returns true if the meta record is still in its initial state. Only then may the mark be missing: each
+ * start writes one batch and then the mark before anything else.
+ */
+const isInitialMeta = ({ hardState, last, incarnation, snapshotIndex, identityCrc }: Meta): boolean =>
   [hardState.term, last.index, incarnation, snapshotIndex, identityCrc].every((word) => word === 0)
 
-type Damaged = (what: string, place?: string) => LogDamaged
+type Damaged = (what: string, location?: string) => LogDamaged
 
-/** A store that cannot read a key it has is damaged, whatever it throws. */
+/** Reads a key. Any error from the store is treated as corruption. */
 const get = (store: KeyValue, key: Uint8Array, damaged: Damaged): Uint8Array | undefined => {
   try {
     return store.get(key)
@@ -97,7 +104,7 @@ const get = (store: KeyValue, key: Uint8Array, damaged: Damaged): Uint8Array | u
   }
 }
 
-const agree = (meta: Meta, mark: Mark, damaged: Damaged): void => {
+const checkAgainstMark = (meta: Meta, mark: Mark, damaged: Damaged): void => {
   if (meta.batch < mark.batch)
     throw damaged(
       `the store ends with batch ${meta.batch}, but batch ${mark.batch} was on disk`,
@@ -114,8 +121,8 @@ const agree = (meta: Meta, mark: Mark, damaged: Damaged): void => {
     )
 }
 
-/** Walks every entry; returns the bytes of each. `any`: stops at the first there is. */
-const entriesIn = async (
+/** Verifies all entries and returns their sizes. With `any`, returns as soon as one entry is found. */
+const checkEntries = async (
   store: KeyValue,
   group: number,
   meta: Meta,
@@ -135,7 +142,7 @@ const entriesIn = async (
     const view = new DataView(key.buffer, key.byteOffset, key.byteLength)
     const index = view.getUint32(5) * 2 ** 32 + view.getUint32(9)
     if (any) return [value.byteLength]
-    // Left over from a compaction whose batch was not synced: already covered by the snapshot.
+    // Left over from a compaction whose batch was not synced. The snapshot already covers it.
     if (index <= meta.before.index) continue
     if (index !== at.index + 1)
       throw damaged(`entry ${at.index + 1} is missing, the next one is ${index}`, `entry ${at.index + 1}`)
@@ -154,7 +161,7 @@ const entriesIn = async (
   return sizes
 }
 
-const snapshotIn = async (
+const checkSnapshot = async (
   disk: LogDisk,
   store: KeyValue,
   group: number,
@@ -174,7 +181,7 @@ const snapshotIn = async (
   return record
 }
 
-/** The record as text with its CRC before it. */
+/** Encodes a snapshot record as a CRC-32 followed by JSON. */
 export const sealSnapshot = (record: SnapshotRecord): Uint8Array => {
   const text = Buffer.from(JSON.stringify(record))
   const out = Buffer.alloc(4 + text.length)

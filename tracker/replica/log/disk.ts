@@ -1,55 +1,61 @@
-// What a log needs of a disk: ordered keys with atomic batches, a small mark written in place, and snapshot
-// files. Refuses: to know entries or Raft. Three implementations: classic-level and lmdb over real files, and
-// memory.
+// The storage interface of the log: an ordered key-value store with atomic batches, a small mark file that is
+// overwritten in place, and snapshot files (blobs). It is implemented by classic-level and lmdb on real
+// files, and in memory.
 
 export type Pair = { readonly key: Uint8Array; readonly value: Uint8Array }
 
-/** An embedded key-value store; keys sort bytewise. */
+/** An embedded key-value store with keys in byte order. */
 export interface KeyValue {
-  /** All or nothing, in the order of the calls; one call at a time. `sync`: on disk when it resolves. */
+  /**
+   * Writes one atomic batch. Calls must not overlap. With `sync`, the batch is durable when the promise
+   * resolves.
+   */
   write(puts: readonly Pair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void>
   get(key: Uint8Array): Uint8Array | undefined
-  /** Keys `from <= key < to`, ascending. */
+  /** Iterates over the keys in [from, to) in ascending order. */
   range(from: Uint8Array, to: Uint8Array): AsyncIterable<Pair>
-  /** Gives the space of deleted keys `from <= key < to` back, while other calls go on; may do nothing. */
+  /** Reclaims the space of deleted keys in [from, to), concurrently with other calls. May be a no-op. */
   reclaim(from: Uint8Array, to: Uint8Array): Promise<void>
   close(): Promise<void>
 }
 
 export interface BlobWriter {
   write(parts: readonly Uint8Array[]): Promise<void>
-  /** On disk under its name, or not there at all. */
+  /** Atomically makes the blob durable under its name. */
   finish(): Promise<void>
   abort(): Promise<void>
 }
 
-/** Bytes of the mark file: two slots, written in turn, so that a torn write leaves the other one. */
+/**
+ * Size of one slot of the mark file. Its two slots are written alternately, so that a torn write leaves one
+ * intact.
+ */
 export const MARK_SLOT_BYTES = 64
 
 export interface LogDisk {
-  /** For messages: where this is. */
+  /** Location of the log, for error messages. */
   readonly place: string
   /**
-   * Makes the directory ours: throws LogLocked, LogFormat or LogDamaged. True when it was empty and has just
-   * been made.
+   * Validates or initializes the directory. Returns true if it was empty. Throws LogLocked, LogFormat or
+   * LogDamaged.
    */
   claim(): Promise<boolean>
   openStore(): Promise<KeyValue>
-  /** Both slots as they lie there; null when the mark does not exist. */
+  /** Returns the raw contents of both slots, or null if the mark file does not exist. */
   readMark(): Uint8Array | null
-  /** Written at once but not synced. */
+  /** Writes a slot synchronously, without fsync. */
   writeMark(slot: number, bytes: Uint8Array): void
   syncMark(): Promise<void>
   createBlob(name: string): Promise<BlobWriter>
   /**
-   * The blob's bytes in pieces, each valid only until the next one is read; null when there is no such blob.
+   * Returns the blob's chunks, each valid only until the next is read, or null if the blob does not exist.
    */
   readBlob(name: string): Promise<AsyncIterable<Uint8Array> | null>
   listBlobs(): Promise<string[]>
   removeBlob(name: string): Promise<void>
-  /** A number that changes when the machine starts anew; 0 when it cannot be told. */
+  /** Returns a number that changes with each reboot of the machine, or 0 if it is unavailable. */
   bootNumber(): number
   release(): Promise<void>
-  /** After `release`: deletes everything. */
+  /** Deletes all data. Call it after `release`. */
   destroy(): Promise<void>
 }

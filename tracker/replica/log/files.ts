@@ -1,11 +1,11 @@
-// A log's disk on a real file system: format file, mark, snapshot files; the key-value store comes as an
-// argument.
-//   FORMAT        which format and which store; written first, never again
-//   owner         pid, host and time of the process that has it open: for people, the store's lock is what counts
-//   mark          two slots of 64 bytes, written in place
+// LogDisk on a real file system, with a pluggable key-value store. Rejects a directory with a different
+// format or store, or with a missing format file. Layout:
+//
+//   FORMAT        format version and store name; written once, before everything else
+//   owner         pid, host and start time of the current user; informational, the store holds the lock
+//   mark          two 64-byte slots, overwritten in place
 //   store/        the key-value store
-//   snapshots/    snapshot files, `.part` while unfinished
-// Refuses: a directory of another format or store, and one that has lost its format file.
+//   snapshots/    snapshot files, with the suffix `.part` while incomplete
 
 import { closeSync, openSync, readFileSync, readSync, writeSync } from 'node:fs'
 import { mkdir, open, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
@@ -18,10 +18,13 @@ import { MARK_SLOT_BYTES } from './disk.ts'
 import { LogDamaged, LogFormat, LogLocked } from './log.ts'
 import { FORMAT } from './record.ts'
 
-/** Opens the key-value store of a directory; `locked` makes the error for one that another process has. */
+/** Opens the key-value store in `dir`. `locked` creates the error to throw if another process holds it. */
 export type OpenKeyValue = (dir: string, locked: (cause: unknown) => LogLocked) => Promise<KeyValue>
 
-/** `storeName`: names the store in the format file, so that one store is never opened as another. */
+/**
+ * Creates a file-backed LogDisk. `storeName` is recorded in the format file, so that a directory is never
+ * opened with another store.
+ */
 export const fileDisk = (dir: string, storeName: string, openKeyValue: OpenKeyValue): LogDisk =>
   new FileDisk(dir, storeName, openKeyValue)
 
@@ -39,7 +42,7 @@ class FileDisk implements LogDisk {
 
   async claim(): Promise<boolean> {
     await mkdir(this.place, { recursive: true })
-    const format = await readFile(join(this.place, 'FORMAT'), 'utf8').catch(absent)
+    const format = await readFile(join(this.place, 'FORMAT'), 'utf8').catch(nullIfMissing)
     const expected = `${FORMAT} ${this.storeName}\n`
     if (format !== null && format !== expected)
       throw new LogFormat(
@@ -54,20 +57,20 @@ class FileDisk implements LogDisk {
       }
       await writeSynced(join(this.place, 'FORMAT'), expected)
     } else await syncFile(join(this.place, 'FORMAT'))
-    // Also when it was there: the process that wrote it may have died before it was on disk.
+    // Sync even if the file existed, because the process that wrote it may have died before syncing.
     await syncFile(this.place)
     return format === null
   }
 
   async openStore(): Promise<KeyValue> {
-    const owner = await readFile(join(this.place, 'owner'), 'utf8').catch(absent)
+    const owner = await readFile(join(this.place, 'owner'), 'utf8').catch(nullIfMissing)
     const kv = await this.openKeyValue(
       join(this.place, 'store'),
       (cause) => new LogLocked(this.place, owner?.trim() ?? '', { cause }),
     )
     await mkdir(join(this.place, 'snapshots'), { recursive: true })
     const text = `process ${process.pid} on ${hostname()} since ${new Date().toISOString()}\n`
-    // For people only: a full disk must not keep a log from opening.
+    // The owner file is informational, and a full disk must not prevent opening the log.
     await writeFile(join(this.place, 'owner'), text).catch(() => {})
     return kv
   }
@@ -78,7 +81,7 @@ class FileDisk implements LogDisk {
     try {
       this.markFd = openSync(join(this.place, 'mark'), 'r+')
     } catch (error) {
-      return absent(error)
+      return nullIfMissing(error)
     }
     const bytes = Buffer.alloc(2 * MARK_SLOT_BYTES)
     return bytes.subarray(0, readSync(this.markFd, bytes, 0, bytes.length, 0))
@@ -115,11 +118,11 @@ class FileDisk implements LogDisk {
   }
 
   readBlob(name: string): Promise<AsyncIterable<Uint8Array> | null> {
-    return readBulk(join(this.place, 'snapshots', name)).catch(absent)
+    return readBulk(join(this.place, 'snapshots', name)).catch(nullIfMissing)
   }
 
   async listBlobs(): Promise<string[]> {
-    return (await readdir(join(this.place, 'snapshots')).catch(absent)) ?? []
+    return (await readdir(join(this.place, 'snapshots')).catch(nullIfMissing)) ?? []
   }
 
   async removeBlob(name: string): Promise<void> {
@@ -146,8 +149,8 @@ class FileDisk implements LogDisk {
   }
 }
 
-/** For `catch`: nothing there is null, everything else goes on. */
-const absent = (error: unknown): null => {
+/** Error handler that returns null for ENOENT and rethrows everything else. */
+const nullIfMissing = (error: unknown): null => {
   if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null
   throw error
 }
@@ -162,7 +165,7 @@ const writeSynced = async (path: string, text: string): Promise<void> => {
   }
 }
 
-/** A file, or a directory: which names it has. */
+/** Syncs a file, or the entries of a directory. */
 const syncFile = async (path: string): Promise<void> => {
   const file = await open(path, 'r')
   try {

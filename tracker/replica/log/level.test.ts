@@ -1,4 +1,4 @@
-// The log over classic-level on real files: the shared cases, torn ends, and flipped bytes everywhere.
+// Tests the log on classic-level with real files: the shared cases, torn writes and bit flips.
 
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
@@ -12,16 +12,16 @@ import type { LogStore } from './log.ts'
 import { LogDamaged, LogFormat } from './log.ts'
 import { openLog } from './store.ts'
 
-/** Crashes and damage are made by hand here: files in memory do, and are quick. */
-const PLACE = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
+/** Prefer tmpfs for speed. The tests simulate crashes and corruption, so they need no real disk. */
+const TEMP_ROOT = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
 
 logCases('classic-level', async () => {
-  const dir = await mkdtemp(join(PLACE, 'skep-log-'))
+  const dir = await mkdtemp(join(TEMP_ROOT, 'skep-log-'))
   return { disk: () => levelDisk(join(dir, 'log')), remove: () => rm(dir, { recursive: true, force: true }) }
 })
 
 const withDir = async (body: (dir: string) => Promise<void>): Promise<void> => {
-  const dir = await mkdtemp(join(PLACE, 'skep-log-'))
+  const dir = await mkdtemp(join(TEMP_ROOT, 'skep-log-'))
   try {
     await body(dir)
   } finally {
@@ -29,8 +29,11 @@ const withDir = async (body: (dir: string) => Promise<void>): Promise<void> => {
   }
 }
 
-/** A log with everything in it, in files as `kill -9` leaves them: `before` the last batch and `after` it. */
-const killed = async (
+/**
+ * Writes a log with every kind of record, and copies its files as `kill -9` would leave them, `before` and
+ * `after` the last batch.
+ */
+const crashImages = async (
   dir: string,
 ): Promise<{ before: unknown; after: unknown; wal: string; walBytes: number }> => {
   const log = await openLog(levelDisk(join(dir, 'live')), OPTIONS)
@@ -65,14 +68,14 @@ const killed = async (
   return { before, after, wal, walBytes }
 }
 
-test('a torn end that was not synced is cut; one that was synced is damage', () =>
+test('a torn tail is truncated if it was not synced, and reported as corruption if it was', () =>
   withDir(async (dir) => {
-    const { before, after, wal, walBytes } = await killed(dir)
+    const { before, after, wal, walBytes } = await crashImages(dir)
     const whole = (await stat(join(dir, 'after', wal))).size
     const at = join(dir, 'try')
     let cut = 0
     for (let size = walBytes; size <= whole; size += Math.max(1, Math.floor((whole - walBytes) / 12))) {
-      // The mark of before: the last batch's sync had not returned.
+      // Use the earlier mark, as if the last batch's sync had not returned.
       await cp(join(dir, 'after'), at, { recursive: true })
       await cp(join(dir, 'before', 'mark'), join(at, 'mark'))
       await truncate(join(at, wal), size)
@@ -90,15 +93,15 @@ test('a torn end that was not synced is cut; one that was synced is damage', () 
     assert.ok(cut >= 10)
   }))
 
-test('a flipped byte anywhere either changes nothing or is refused', () =>
+test('a bit flip in any file is either harmless or detected', () =>
   withDir(async (dir) => {
-    const { after } = await killed(dir)
+    const { after } = await crashImages(dir)
     const at = join(dir, 'try')
-    let refused = 0
+    let detected = 0
     let same = 0
     for (const name of await readdir(join(dir, 'after'), { recursive: true })) {
       const path = join(dir, 'after', name)
-      // LOG and LOCK say nothing, owner is for people.
+      // LOG, LOCK and owner hold no log data.
       if (!(await stat(path)).isFile() || /LOG(\.old)?$|LOCK$|owner$/.test(name)) continue
       const bytes = await readFile(path)
       const step = Math.max(1, Math.floor(bytes.length / 25))
@@ -116,25 +119,25 @@ test('a flipped byte anywhere either changes nothing or is refused', () =>
           same++
         } catch (error) {
           assert.ok(error instanceof LogDamaged || error instanceof LogFormat, `${name} ${offset}: ${error}`)
-          refused++
+          detected++
         } finally {
           await log?.close()
         }
         await rm(at, { recursive: true })
       }
     }
-    assert.ok(refused > 40, `${refused} refused, ${same} without consequence`)
+    assert.ok(detected > 40, `${detected} refused, ${same} without consequence`)
   }))
 
-test('a missing file either changes nothing or is refused', () =>
+test('a missing file is either harmless or detected', () =>
   withDir(async (dir) => {
-    const { after } = await killed(dir)
+    const { after } = await crashImages(dir)
     const at = join(dir, 'try')
     for (const name of await readdir(join(dir, 'after'), { recursive: true })) {
       if (!(await stat(join(dir, 'after', name))).isFile() || /LOG(\.old)?$|LOCK$|owner$/.test(name)) continue
       await cp(join(dir, 'after'), at, { recursive: true })
       await rm(join(at, name))
-      // LevelDB makes a new CURRENT and still finds its write-ahead log.
+      // LevelDB recreates CURRENT and still finds its write-ahead log.
       if (name === 'store/CURRENT') {
         const log = await openLog(levelDisk(at), OPTIONS)
         assert.deepEqual(describeLog(log), after)
@@ -144,7 +147,7 @@ test('a missing file either changes nothing or is refused', () =>
     }
   }))
 
-test('a directory of another store or format is refused', () =>
+test('a directory with another format is rejected', () =>
   withDir(async (dir) => {
     const log = await openLog(levelDisk(dir), OPTIONS)
     await log.close()

@@ -1,17 +1,17 @@
-// The door to classic-level (LevelDB): ordered keys, one write-ahead log, one flush a synced batch. Refuses:
-// everything but the few calls a log makes. LevelDB skips records of its write-ahead log that fail their
-// checksum and opens without a word; store.ts finds out.
+// KeyValue adapter for classic-level (LevelDB). A synced batch costs one flush of the write-ahead log.
+// LevelDB silently skips write-ahead log records with a bad checksum, so the log verifies its contents when
+// it opens (see store.ts).
 
 import { ClassicLevel } from 'classic-level'
 import type { KeyValue, Pair } from './disk.ts'
 import type { OpenKeyValue } from './files.ts'
 import { fileDisk } from './files.ts'
-import { LogDamaged, saysFull } from './log.ts'
+import { isDiskFullError, LogDamaged } from './log.ts'
 
 /**
- * Bytes of log kept in memory before LevelDB sorts them into a table. Every table begins with the meta
- * record, so after four of them LevelDB writes its whole first level again: each byte of the log is written
- * 3.2 times with these sizes, 4.3 times with 2 MiB for both.
+ * Size of LevelDB's memtable. Every table starts with the meta record, so all tables overlap and LevelDB
+ * rewrites its whole first level after every four. Write amplification is 3.2 with this and the table size
+ * below, and 4.3 with 2 MiB for both.
  */
 const WRITE_BUFFER_BYTES = 4 * 1024 * 1024
 const TABLE_BYTES = 1024 * 1024
@@ -19,7 +19,9 @@ const TABLE_BYTES = 1024 * 1024
 export const levelDisk = (dir: string): ReturnType<typeof fileDisk> =>
   fileDisk(dir, 'classic-level', openLevel)
 
-/** Also used by the other store as a lock: LevelDB holds one that ends with the process. */
+/**
+ * Opens a LevelDB store. The lmdb adapter also uses it for its lock, which is released when the process ends.
+ */
 export const openLevel: OpenKeyValue = async (dir, locked) => {
   const db = new ClassicLevel<Uint8Array, Uint8Array>(dir, {
     keyEncoding: 'view',
@@ -35,15 +37,15 @@ export const openLevel: OpenKeyValue = async (dir, locked) => {
     if (cause?.code === 'LEVEL_LOCKED') throw locked(error)
     if (cause?.code === 'LEVEL_CORRUPTION' || /Corruption|missing files/.test(String(cause?.message)))
       throw new LogDamaged(dir, `LevelDB cannot open it: ${cause?.message}`, { cause: error })
-    // LevelDB calls a missing CURRENT target, or a table it cannot find, an I/O error.
-    if (/No such file|Invalid argument/.test(String(cause?.message)) && !saysFull(error))
+    // LevelDB reports a missing manifest or table as an I/O error.
+    if (/No such file|Invalid argument/.test(String(cause?.message)) && !isDiskFullError(error))
       throw new LogDamaged(dir, `LevelDB cannot open it: ${cause?.message}`, { cause: error })
     throw error
   }
-  return new Level(db)
+  return new LevelStore(db)
 }
 
-class Level implements KeyValue {
+class LevelStore implements KeyValue {
   private readonly db: ClassicLevel<Uint8Array, Uint8Array>
 
   constructor(db: ClassicLevel<Uint8Array, Uint8Array>) {
@@ -69,8 +71,8 @@ class Level implements KeyValue {
   }
 
   /**
-   * LevelDB merges deleted keys away only when it comes across them: a log's old end it may not touch for
-   * long.
+   * Forces a compaction. LevelDB drops deleted keys only when a compaction reaches them, which can take long
+   * for the old end of the log.
    */
   reclaim(from: Uint8Array, to: Uint8Array): Promise<void> {
     return this.db.compactRange(from, to)

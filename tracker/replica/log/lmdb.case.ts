@@ -1,5 +1,5 @@
-// Opens each log directory it is given and prints one line on it. May die of one: its parent goes on with the
-// next.
+// Child process for lmdb.test.ts. Opens each log directory in its arguments and prints one result line for
+// it. If it crashes, the parent continues with the next directory.
 
 import { writeSync } from 'node:fs'
 import { lmdbDisk } from './lmdb.ts'

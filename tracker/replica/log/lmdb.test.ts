@@ -1,5 +1,5 @@
-// The log over lmdb on real files: the shared cases, and flipped bytes. lmdb maps its file and trusts it, so
-// a flipped byte may end the process instead of an error: other processes open them.
+// Tests the log on lmdb with real files: the shared cases and bit flips. lmdb maps its file without
+// validation, so a bit flip can crash the process. Corrupted logs are therefore opened in a child process.
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -12,18 +12,18 @@ import { lmdbDisk } from './lmdb.ts'
 import { describeLog, entries, logCases, OPTIONS } from './log.case.ts'
 import { openLog } from './store.ts'
 
-/** Crashes and damage are made by hand here: files in memory do, and are quick. */
-const PLACE = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
+/** Prefer tmpfs for speed. The tests simulate crashes and corruption, so they need no real disk. */
+const TEMP_ROOT = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
 
 logCases('lmdb', async () => {
-  const dir = await mkdtemp(join(PLACE, 'skep-log-'))
+  const dir = await mkdtemp(join(TEMP_ROOT, 'skep-log-'))
   return { disk: () => lmdbDisk(join(dir, 'log')), remove: () => rm(dir, { recursive: true, force: true }) }
 })
 
 const DATA = join('store', 'lmdb', 'data.mdb')
 
-test('lmdb: a flipped byte either changes nothing, is refused, or ends the process', async () => {
-  const dir = await mkdtemp(join(PLACE, 'skep-log-'))
+test('lmdb: a bit flip is harmless, is detected, or crashes the process', async () => {
+  const dir = await mkdtemp(join(TEMP_ROOT, 'skep-log-'))
   try {
     const live = join(dir, 'live')
     const log = await openLog(lmdbDisk(live), OPTIONS)
@@ -50,7 +50,7 @@ test('lmdb: a flipped byte either changes nothing, is refused, or ends the proce
     let died = 0
     while (left.length > 0) {
       const args = [join(import.meta.dirname, 'lmdb.case.ts'), ...left]
-      // It prints a megabyte or two: with the usual room it is ended by us, in the middle of a line.
+      // The child prints 1-2 MB, and the default maxBuffer would kill it in the middle of a line.
       const child = spawnSync(process.execPath, args, { maxBuffer: 1 << 26 })
       assert.equal(child.error, undefined)
       const lines = child.stdout
@@ -60,7 +60,7 @@ test('lmdb: a flipped byte either changes nothing, is refused, or ends the proce
       for (const line of lines)
         if (line.startsWith('refused')) refused++
         else assert.equal(line, `same ${good}`)
-      // It died at the one it said nothing of.
+      // The child crashed on the first directory for which it printed nothing.
       if (lines.length < left.length) died++
       left = left.slice(lines.length + 1)
     }

@@ -1,6 +1,5 @@
-// The door to lmdb: the second store behind the same interface (docs/decisions/0002-log-store.md says when).
-// Refuses: everything but the few calls a log makes, and two processes on one directory (lmdb itself would
-// allow it).
+// KeyValue adapter for lmdb, the alternative log store. It adds an exclusive lock, because lmdb itself lets
+// several processes open one directory.
 
 import { statfsSync } from 'node:fs'
 import type { RootDatabase } from 'lmdb'
@@ -9,14 +8,14 @@ import type { KeyValue, Pair } from './disk.ts'
 import type { OpenKeyValue } from './files.ts'
 import { fileDisk } from './files.ts'
 import { openLevel } from './level.ts'
-import { LogDamaged, saysFull } from './log.ts'
+import { isDiskFullError, LogDamaged } from './log.ts'
 
-/** lmdb's flags of a transaction. */
+/** lmdb transaction flags. */
 const ABORTABLE = 1
 const SYNCHRONOUS_COMMIT = 2
 const NO_SYNC_FLUSH = 0x10000
-/** Kept free on the file system beside twice what is written: the tree's pages. */
-const ROOM_BYTES = 1024 * 1024
+/** Free space required for B-tree pages, in addition to twice the size of a write. */
+const RESERVED_BYTES = 1024 * 1024
 
 export const lmdbDisk = (dir: string): ReturnType<typeof fileDisk> => fileDisk(dir, 'lmdb', openLmdb)
 
@@ -33,7 +32,7 @@ const openLmdb: OpenKeyValue = async (dir, locked) => {
     return new Lmdb(dir, db, lock)
   } catch (error) {
     await lock.close()
-    if (saysFull(error)) throw error
+    if (isDiskFullError(error)) throw error
     throw new LogDamaged(dir, `lmdb cannot open it: ${error instanceof Error ? error.message : error}`, {
       cause: error,
     })
@@ -52,12 +51,11 @@ class Lmdb implements KeyValue {
   }
 
   /**
-   * Never up to the last byte: when the disk is full under it, lmdb-js may free memory twice and the process
-   * dies (seen). In this thread, waiting: of its asynchronous commits lmdb-js neither resolves nor rejects
-   * the one that meets a full disk, and a write of which nobody hears again is worse than one that blocks.
+   * Checks for free space first, because lmdb-js has been seen to double-free and crash on a full disk.
+   * Commits synchronously, because an asynchronous commit that hits a full disk never settles.
    */
   async write(puts: readonly Pair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void> {
-    let need = ROOM_BYTES
+    let need = RESERVED_BYTES
     for (const { value } of puts) need += 2 * value.byteLength
     const { bavail, bsize } = statfsSync(this.dir)
     if (bavail * bsize < need) throw new Error(`ENOSPC: ${bavail * bsize} bytes are left, lmdb needs ${need}`)
@@ -77,7 +75,7 @@ class Lmdb implements KeyValue {
       yield { key: Uint8Array.from(key), value: Uint8Array.from(value) }
   }
 
-  /** lmdb uses the pages of deleted keys again by itself. */
+  /** No-op: lmdb reuses the pages of deleted keys. */
   async reclaim(): Promise<void> {}
 
   async close(): Promise<void> {

@@ -1,5 +1,5 @@
-// The cases every log passes, whatever disk it stands on: classic-level, lmdb, memory. Refuses: what only one
-// of them can show (flipped bytes in real files, a real full disk); see their own tests.
+// Test cases shared by all log backends: classic-level, lmdb and memory. Backend-specific cases, such as bit
+// flips in real files, are in each backend's own tests.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -10,8 +10,8 @@ import type { LogStore } from './log.ts'
 import { LogDamaged, LogLocked, LogWriteFailed } from './log.ts'
 import { openLog } from './store.ts'
 
-export type LogPlace = {
-  /** The same place each time it is called: what the last log left there. */
+export type LogLocation = {
+  /** Returns a disk at the same location on every call, with the data that the last log left there. */
   disk(): LogDisk
   remove(): Promise<void>
 }
@@ -28,7 +28,7 @@ export const entry = (index: number, term: number, size = 10): Entry => ({
 export const entries = (from: number, to: number, term: number, size?: number): Entry[] =>
   Array.from({ length: to - from + 1 }, (_, i) => entry(from + i, term, size))
 
-/** Everything a reader can see, to compare logs with. */
+/** Returns all observable state of a log, for comparisons. */
 export const describeLog = (log: LogStore): unknown => ({
   hardState: log.hardState,
   first: log.firstIndex,
@@ -42,7 +42,7 @@ export const describeLog = (log: LogStore): unknown => ({
   ]),
 })
 
-/** Puts a fault between the log and its store. */
+/** Wraps a disk so that its store fails as `fault.now` specifies. */
 export const faulty = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after' | 'open' }): LogDisk => {
   const openStore = async (): Promise<KeyValue> => {
     if (fault.now === 'open') throw new Error('ENOSPC: no space left on device')
@@ -62,7 +62,7 @@ export const faulty = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after' 
   return replaced(disk, { openStore })
 }
 
-/** The same disk with some calls replaced. */
+/** Returns a proxy for `disk` with some methods overridden. */
 export const replaced = (disk: LogDisk, calls: Partial<LogDisk>): LogDisk =>
   new Proxy(disk, {
     get: (target, name) => {
@@ -71,8 +71,8 @@ export const replaced = (disk: LogDisk, calls: Partial<LogDisk>): LogDisk =>
     },
   })
 
-export const logCases = (name: string, place: () => Promise<LogPlace>): void => {
-  const withPlace = (title: string, body: (at: LogPlace) => Promise<void>): void => {
+export const logCases = (name: string, place: () => Promise<LogLocation>): void => {
+  const withLocation = (title: string, body: (at: LogLocation) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
       const at = await place()
       try {
@@ -85,14 +85,14 @@ export const logCases = (name: string, place: () => Promise<LogPlace>): void => 
   const put = (log: LogStore, list: readonly Entry[], hardState: LogStore['hardState'] = null) =>
     log.append({ hardState, entries: list, sync: true })
 
-  withPlace('an empty log says so', async (at) => {
+  withLocation('an empty log says so', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     assert.deepEqual([log.hardState, log.firstIndex, log.lastIndex, log.identity], [null, 1, 0, null])
     assert.equal(log.readEntries(1, 2, 100), null)
     await log.close()
   })
 
-  withPlace('what was appended is there after a reopen', async (at) => {
+  withLocation('what was appended is there after a reopen', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 5, 1), { term: 1, vote: 7, commit: 0 })
     await put(log, entries(6, 6, 2, 0), { term: 2, vote: 2 ** 52 + 1, commit: 4 })
@@ -105,7 +105,7 @@ export const logCases = (name: string, place: () => Promise<LogPlace>): void => 
     await again.close()
   })
 
-  withPlace('reading keeps to the bytes asked for, but gives at least one', async (at) => {
+  withLocation('reading keeps to the bytes asked for, but gives at least one', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 10, 1, 100))
     assert.deepEqual(
@@ -117,7 +117,7 @@ export const logCases = (name: string, place: () => Promise<LogPlace>): void => 
     await log.close()
   })
 
-  withPlace('a conflict replaces the suffix, also after a reopen', async (at) => {
+  withLocation('a conflict replaces the suffix, also after a reopen', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 8, 1))
     await put(log, entries(4, 5, 2))
@@ -131,7 +131,7 @@ export const logCases = (name: string, place: () => Promise<LogPlace>): void => 
     await again.close()
   })
 
-  withPlace('a huge entry and many small ones', async (at) => {
+  withLocation('a huge entry and many small ones', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, [entry(1, 1, 5_000_000)])
     await put(log, entries(2, 3000, 1, 20))
@@ -142,7 +142,7 @@ export const logCases = (name: string, place: () => Promise<LogPlace>): void => 
     await again.close()
   })
 
-  withPlace('hard state alone, incarnation and identity', async (at) => {
+  withLocation('hard state alone, incarnation and identity', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, [], { term: 9, vote: 3, commit: 0 })
     await log.setIdentity(Buffer.from('who'))
@@ -155,7 +155,7 @@ export const logCases = (name: string, place: () => Promise<LogPlace>): void => 
     await again.close()
   })
 
-  withPlace('a second open is refused while the first has it', async (at) => {
+  withLocation('a second open is refused while the first has it', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await assert.rejects(openLog(at.disk(), OPTIONS), LogLocked)
     await put(log, entries(1, 1, 1))
@@ -163,7 +163,7 @@ export const logCases = (name: string, place: () => Promise<LogPlace>): void => 
     await (await openLog(at.disk(), OPTIONS)).close()
   })
 
-  withPlace('groups do not see each other', async (at) => {
+  withLocation('groups do not see each other', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 3, 1))
     const first = describeLog(log)
@@ -173,10 +173,10 @@ export const logCases = (name: string, place: () => Promise<LogPlace>): void => 
     await again.close()
   })
 
-  snapshotCases(withPlace, put)
-  failureCases(withPlace, put)
+  snapshotCases(withLocation, put)
+  failureCases(withLocation, put)
 
-  withPlace(
+  withLocation(
     'any sequence of appends, conflicts, compactions and reopens equals a plain array',
     async (at) => {
       const step = fc.oneof(
@@ -228,7 +228,7 @@ export const logCases = (name: string, place: () => Promise<LogPlace>): void => 
   )
 }
 
-type Cases = (title: string, body: (at: LogPlace) => Promise<void>) => void
+type Cases = (title: string, body: (at: LogLocation) => Promise<void>) => void
 type Put = (log: LogStore, list: readonly Entry[], hardState?: LogStore['hardState']) => Promise<void>
 
 const chunksOf = async (log: LogStore): Promise<string[]> => {
@@ -237,8 +237,8 @@ const chunksOf = async (log: LogStore): Promise<string[]> => {
   return out
 }
 
-const snapshotCases = (withPlace: Cases, put: Put): void => {
-  withPlace('a snapshot replaces the entries it covers', async (at) => {
+const snapshotCases = (withLocation: Cases, put: Put): void => {
+  withLocation('a snapshot replaces the entries it covers', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 20, 1), { term: 1, vote: 1, commit: 20 })
     const w = await log.createSnapshot({ index: 15, term: 1, confState: CONF }, true)
@@ -260,7 +260,7 @@ const snapshotCases = (withPlace: Cases, put: Put): void => {
     await again.close()
   })
 
-  withPlace('without a snapshot nothing is compacted', async (at) => {
+  withLocation('without a snapshot nothing is compacted', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 20, 1))
     await log.compactTo(10)
@@ -268,7 +268,7 @@ const snapshotCases = (withPlace: Cases, put: Put): void => {
     await log.close()
   })
 
-  withPlace('a snapshot that was not finished leaves the one before', async (at) => {
+  withLocation('a snapshot that was not finished leaves the one before', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 9, 1))
     const first = await log.createSnapshot({ index: 3, term: 1, confState: CONF }, true)
@@ -289,7 +289,7 @@ const snapshotCases = (withPlace: Cases, put: Put): void => {
     await second.abort()
   })
 
-  withPlace('an own snapshot that is finished after a newer one was received is forgotten', async (at) => {
+  withLocation('an own snapshot that is finished after a newer one was received is forgotten', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 5 })
     const own = await log.createSnapshot({ index: 5, term: 1, confState: CONF }, true)
@@ -309,7 +309,7 @@ const snapshotCases = (withPlace: Cases, put: Put): void => {
     await again.close()
   })
 
-  withPlace('a received snapshot restarts the log behind it', async (at) => {
+  withLocation('a received snapshot restarts the log behind it', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 9, 1), { term: 1, vote: 1, commit: 5 })
     const w = await log.createSnapshot({ index: 100, term: 4, confState: CONF }, false)
@@ -328,9 +328,9 @@ const snapshotCases = (withPlace: Cases, put: Put): void => {
   })
 }
 
-const failureCases = (withPlace: Cases, put: Put): void => {
+const failureCases = (withLocation: Cases, put: Put): void => {
   for (const now of ['before', 'after', 'open'] as const)
-    withPlace(`a write that fails (${now}) is pending until healed`, async (at) => {
+    withLocation(`a write that fails (${now}) is pending until healed`, async (at) => {
       const fault: Parameters<typeof faulty>[1] = { now: 'none' }
       const log = await openLog(faulty(at.disk(), fault), OPTIONS)
       await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
@@ -357,7 +357,7 @@ const failureCases = (withPlace: Cases, put: Put): void => {
       await again.close()
     })
 
-  withPlace('a log closed while a write is pending keeps what was promised', async (at) => {
+  withLocation('a log closed while a write is pending keeps what was promised', async (at) => {
     const fault: Parameters<typeof faulty>[1] = { now: 'none' }
     const log = await openLog(faulty(at.disk(), fault), OPTIONS)
     await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
@@ -370,14 +370,14 @@ const failureCases = (withPlace: Cases, put: Put): void => {
     await again.close()
   })
 
-  withPlace('entries that do not follow are a bug, not a write', async (at) => {
+  withLocation('entries that do not follow are a bug, not a write', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 2, 1))
     assert.throws(() => put(log, entries(4, 5, 1)), RangeError)
     await log.close()
   })
 
-  withPlace('purge leaves nothing', async (at) => {
+  withLocation('purge leaves nothing', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 2, 1))
     await log.purge()
@@ -386,7 +386,7 @@ const failureCases = (withPlace: Cases, put: Put): void => {
     await again.close()
   })
 
-  withPlace('what is remembered of others is there again, and batches are counted on', async (at) => {
+  withLocation('what is remembered of others is there again, and batches are counted on', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     assert.deepEqual([log.began, log.lives], [0, null])
     await put(log, entries(1, 3, 1))
@@ -406,7 +406,7 @@ const failureCases = (withPlace: Cases, put: Put): void => {
     await again.close()
   })
 
-  withPlace('a lost mark is damage', async (at) => {
+  withLocation('a lost mark is damage', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 2, 1))
     await log.close()

@@ -1,31 +1,34 @@
-// The durable log of one Raft group as the loop sees it: entries, hard state, snapshots, and the ways it can
-// fail. Refuses: to know a store, a file or an entry's meaning; store.ts keeps the promises, the disks are
-// doors of their own.
+// Interface and errors of one Raft group's durable log: entries, hard state and snapshots. store.ts
+// implements it on top of a LogDisk.
 
 import type { ConfState, Entry, HardState } from '@skep/raft'
 
 /**
- * One Ready's worth of durable state. Data may be views that end with the call: `append` copies before it
- * returns.
+ * The durable state of one Ready. Its data may be short-lived views, because `append` copies it before
+ * returning.
  */
 export type LogBatch = {
   readonly hardState: HardState | null
-  /** Consecutive; the first may lie at or below the last index: what follows it is replaced (a conflict). */
+  /**
+   * Consecutive entries. If the first is at or below the last index, it and all later stored entries are
+   * replaced.
+   */
   readonly entries: readonly Entry[]
   /**
-   * A snapshot received from the leader, already committed by `createSnapshot`: the log restarts behind it.
+   * A snapshot received from the leader and already committed through `createSnapshot`. The log restarts
+   * after it.
    */
   readonly snapshot?: SnapshotRecord | null
-  /** False only with `--fsync interval`, and never when term or vote changed. */
+  /** Whether to fsync. False only with `--fsync interval`, and never if the term or vote changed. */
   readonly sync: boolean
 }
 
-/** A complete snapshot beside the log. */
+/** Metadata of a complete snapshot. */
 export type SnapshotRecord = {
   readonly index: number
   readonly term: number
   readonly confState: ConfState
-  /** Sizes of what `readSnapshot` yields. */
+  /** Total size of the chunks that `readSnapshot` yields. */
   readonly bytes: number
   readonly chunks: number
   /** Chained CRC-32 over all frames. */
@@ -33,82 +36,88 @@ export type SnapshotRecord = {
 }
 
 export interface SnapshotWriter {
-  /** Chunks in order, in one write; they must stay as they are until it resolves. */
+  /** Appends chunks in one write. They must not be modified until the promise resolves. */
   write(...chunks: readonly Uint8Array[]): Promise<void>
-  /** Everything is on disk and named: from here on a restart begins with this snapshot. */
+  /** Makes the snapshot durable. If it was created with `adopt`, a restart now begins from it. */
   commit(): Promise<SnapshotRecord>
-  /** The previous snapshot stays the valid one. */
+  /** Discards the snapshot. The previous one stays valid. */
   abort(): Promise<void>
 }
 
 export interface LogStore {
   readonly hardState: HardState | null
   readonly snapshot: SnapshotRecord | null
-  /** Entries `firstIndex..lastIndex` can be read; `lastIndex = firstIndex - 1` when there are none. */
+  /** Entries `firstIndex..lastIndex` are readable. If there are none, `lastIndex = firstIndex - 1`. */
   readonly firstIndex: number
   readonly lastIndex: number
-  /** Bytes of the entries kept, headers included. */
+  /** Total size of the stored entries, including headers. */
   readonly bytes: number
   /**
-   * What the owner stored with `setIdentity`: who this replica is, the birth record. Null: an empty replica.
+   * The value stored with `setIdentity`: this replica's identity and bootstrap record. Null for a new
+   * replica.
    */
   readonly identity: Uint8Array | null
-  /** What the owner stored with `setLives`; null: nothing yet. */
+  /** The other members' incarnations, as stored with `setLives`, or null if none were stored. */
   readonly lives: Uint8Array | null
-  /** Batches that the log held when it was opened. They are counted as long as the directory lives. */
+  /** The batch counter when the log was opened. It is never reset during the data directory's lifetime. */
   readonly began: number
-  /** The last of them that is known to be on disk. */
+  /** Number of the last batch that is known to be durable. */
   readonly synced: number
-  /** `--fsync interval` and the machine went down without a clean stop: what was answered may be missing. */
+  /**
+   * True if the machine crashed while running with `--fsync interval`. Acknowledged changes may be missing.
+   */
   readonly unclean: boolean
-  /** Set while a write has failed and `heal` has not yet mended it. */
+  /** The error of a failed write until `heal` succeeds, otherwise null. */
   readonly failed: LogWriteFailed | null
 
   /**
-   * One batch, all or nothing; resolves when it is on disk (or, without `sync`, taken by the system). One at
-   * a time.
+   * Writes one batch atomically. Resolves when it is durable or, without `sync`, handed to the OS. Calls must
+   * not overlap.
    */
   append(batch: LogBatch): Promise<void>
   /**
-   * After a failed write: opens the store anew, checks it, writes what was pending. Rejects while that still
-   * fails.
+   * Recovers from a failed write: reopens and verifies the store, then retries the pending write. Rejects if
+   * that fails.
    */
   heal(): Promise<void>
   /**
-   * Entries `from <= index < to`, at least one, then at most `maxBytes`; null when not (or no longer) kept.
-   * Synchronous.
+   * Synchronously reads entries in [from, to): at least one, and further ones up to `maxBytes`. Returns null
+   * if `from` is not in the log.
    */
   readEntries(from: number, to: number, maxBytes: number): Entry[] | null
-  /** Term of an entry or of the entry before the first one kept; null when unknown. */
+  /** Returns the term of a stored entry or of the entry before `firstIndex`, or null for any other index. */
   term(index: number): number | null
-  /** Drops the entries up to `index`, which a committed snapshot must cover. */
+  /** Deletes the entries up to `index`, which a committed snapshot must cover. */
   compactTo(index: number): Promise<void>
-  /** A counter, raised and on disk before it returns: no two lives of a replica share a number. */
+  /**
+   * Durably increments and returns the incarnation counter, so that every start of a replica has a unique
+   * number.
+   */
   nextIncarnation(): Promise<number>
   setIdentity(identity: Uint8Array): Promise<void>
   /**
-   * What is remembered of other members' lives (membership/lives.ts). `sync` false: the next batch takes it
-   * along.
+   * Stores the other members' incarnations (see membership/lives.ts). Without `sync`, they become durable
+   * with the next synced batch.
    */
   setLives(lives: Uint8Array, sync: boolean): Promise<void>
   /**
-   * `adopt`: also becomes the start of the log (own snapshots); false for one that a leader sends (see
-   * `LogBatch`).
+   * Starts writing a snapshot. With `adopt`, used for local snapshots, it becomes the log's snapshot on
+   * commit. A snapshot from the leader is adopted through `LogBatch` instead.
    */
   createSnapshot(
     at: { index: number; term: number; confState: ConfState },
     adopt: boolean,
   ): Promise<SnapshotWriter>
-  /** Chunks in order, each valid only until the next one is read. */
+  /** Yields the chunks in order, each valid only until the next is read. */
   readSnapshot(record: SnapshotRecord): AsyncIterable<Uint8Array>
   /** Makes everything written without `sync` durable. */
   flush(): Promise<void>
   close(): Promise<void>
-  /** Closes and deletes everything. */
+  /** Closes the log and deletes all its data. */
   purge(): Promise<void>
 }
 
-/** The log cannot be trusted: this disk counts as lost. `place` says where it was seen. */
+/** The log is corrupt and its data must be considered lost. `place` is where the corruption was found. */
 export class LogDamaged extends Error {
   override readonly name = 'LogDamaged'
   readonly place: string
@@ -124,7 +133,7 @@ export class LogDamaged extends Error {
   }
 }
 
-/** Another process (or another open log of this one) has the directory. */
+/** The directory is in use by another process, or by another open log in this process. */
 export class LogLocked extends Error {
   override readonly name = 'LogLocked'
   constructor(dir: string, owner: string, options?: ErrorOptions) {
@@ -136,15 +145,15 @@ export class LogLocked extends Error {
   }
 }
 
-/** Written by another version or for another store. */
+/** The directory was written by another version or for another store. */
 export class LogFormat extends Error {
   override readonly name = 'LogFormat'
 }
 
-/** A write did not reach the disk. The log takes nothing until `heal` succeeds. */
+/** A write did not reach the disk. The log accepts no writes until `heal` succeeds. */
 export class LogWriteFailed extends Error {
   override readonly name = 'LogWriteFailed'
-  /** No space left or a quota: it may heal by itself once there is room. */
+  /** True if the disk is full or a quota is exceeded. Recovery is possible once space is freed. */
   readonly full: boolean
   constructor(full: boolean, cause: unknown) {
     const detail = cause instanceof Error ? cause.message : String(cause)
@@ -158,8 +167,8 @@ export class LogWriteFailed extends Error {
   }
 }
 
-/** Does an error of a store or a file say that there is no room? */
-export const saysFull = (error: unknown): boolean => {
+/** Returns true if the error or one of its causes indicates a full disk. */
+export const isDiskFullError = (error: unknown): boolean => {
   for (let e = error; e instanceof Error; e = e.cause)
     if (/ENOSPC|EDQUOT|No space left|quota exceeded|MDB_MAP_FULL|Environment mapsize limit/i.test(e.message))
       return true

@@ -1,4 +1,4 @@
-// The log over memory: the shared cases, and what only a disk that can forget on command shows.
+// Tests the log on the in-memory disk: the shared cases, and simulated crashes and data loss.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -14,7 +14,7 @@ logCases('memory', async () => {
 
 const state = { term: 1, vote: 1, commit: 0 }
 
-test('a crash before the sync returns loses the whole batch or nothing of it', async () => {
+test('a crash during a sync keeps either all of the batch or none of it', async () => {
   for (const kept of [false, true]) {
     const disk = memoryDisk()
     const log = await openLog(disk, OPTIONS)
@@ -26,7 +26,7 @@ test('a crash before the sync returns loses the whole batch or nothing of it', a
   }
 })
 
-test('synced batches that vanish are noticed, be it entries or only a vote', async () => {
+test('the loss of a synced batch is detected, even if it held only a vote', async () => {
   for (const last of [entries(6, 9, 1), []]) {
     const disk = memoryDisk()
     const log = await openLog(disk, OPTIONS)
@@ -43,7 +43,7 @@ test('synced batches that vanish are noticed, be it entries or only a vote', asy
   }
 })
 
-test('an entry that a conflict had replaced and that came back is noticed', async () => {
+test('the reappearance of an overwritten entry is detected', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   await log.append({ hardState: state, entries: entries(1, 8, 1), sync: true })
@@ -58,7 +58,7 @@ test('an entry that a conflict had replaced and that came back is noticed', asyn
   }
 })
 
-test('an older mark is no damage', async () => {
+test('an outdated mark is not corruption', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   await log.append({ hardState: state, entries: entries(1, 5, 1), sync: true })
@@ -66,7 +66,7 @@ test('an older mark is no damage', async () => {
   assert.equal(again.lastIndex, 5)
 })
 
-test('every stored value matters: without it, or with one byte of it altered, the log is refused', async () => {
+test('deleting any stored value or altering any of its bytes is detected', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   await log.setIdentity(Buffer.from('member'))
@@ -92,7 +92,7 @@ test('every stored value matters: without it, or with one byte of it altered, th
   await assert.rejects(openLog(lost, OPTIONS), LogDamaged)
 })
 
-test('a snapshot with a flipped byte is found out while it is read', async () => {
+test('a bit flip in a snapshot is detected while reading it', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   await log.append({ hardState: state, entries: entries(1, 5, 1), sync: true })
@@ -110,7 +110,7 @@ test('a snapshot with a flipped byte is found out while it is read', async () =>
   }
 })
 
-test('a crash at any moment of a snapshot leaves a log that opens with the old or the new one', async () => {
+test('after a crash at any point of a snapshot, the log opens with the old or the new one', async () => {
   const points: string[] = []
   for (let stop = 0; stop < 6; stop++) {
     const disk = memoryDisk()
@@ -145,14 +145,14 @@ test('a crash at any moment of a snapshot leaves a log that opens with the old o
   assert.ok(points.some((p) => p.includes('snapshot 7, first 8')))
 })
 
-test('loose batches that reached the disk in another order are refused', async () => {
+test('unsynced batches that reached the disk out of order are detected', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, { group: 0, loose: true })
   for (let i = 1; i < 5; i++) await log.append({ hardState: state, entries: entries(i, i, 1), sync: false })
   await assert.rejects(openLog(disk.crash({ kept: (i) => i !== 1 }), { group: 0, loose: true }), LogDamaged)
 })
 
-test('a loose log knows an unclean stop of the machine', async () => {
+test('a log without per-batch fsync detects a machine crash', async () => {
   const loose = { group: 0, loose: true }
   let disk = memoryDisk()
   let log = await openLog(disk, loose)
@@ -166,9 +166,9 @@ test('a loose log knows an unclean stop of the machine', async () => {
   assert.equal(log.unclean, true)
 })
 
-test('first starts that all end before the mark is on disk leave a log that opens', async () => {
+test('the log still opens after repeated crashes before the first mark is synced', async () => {
   let disk = memoryDisk()
-  for (let life = 0; life < 3; life++) {
+  for (let attempt = 0; attempt < 3; attempt++) {
     const syncing = Promise.withResolvers<void>()
     disk.syncMark = () => new Promise(() => syncing.resolve())
     await Promise.race([openLog(disk, OPTIONS), syncing.promise])

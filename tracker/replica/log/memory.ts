@@ -1,6 +1,5 @@
-// A log's disk in memory, for tests and the simulator: says when a write lands, fails on request, and forgets
-// in a crash what was not synced. Refuses: randomness and time of its own; whoever drives it decides when a
-// write is done and what a crash leaves.
+// In-memory LogDisk for tests and the simulator. It can delay writes, inject failures, and lose unsynced data
+// in a crash. It has no clock or randomness: the caller decides when writes complete and what a crash leaves.
 
 import type { BlobWriter, KeyValue, LogDisk, Pair } from './disk.ts'
 import { MARK_SLOT_BYTES } from './disk.ts'
@@ -8,25 +7,25 @@ import { LogLocked } from './log.ts'
 
 type Write = { readonly puts: readonly [string, Uint8Array][]; readonly deletes: readonly string[] }
 
-/** What a crash leaves of the writes that were not synced, oldest first, and of the mark. */
+/** Specifies which unsynced data survives a crash. */
 export type Crash = {
-  /** Of each unsynced write: did it reach the disk? Default: none did. */
+  /** Returns true if an unsynced write, indexed from the oldest, survives. By default none does. */
   readonly kept?: (index: number, count: number) => boolean
-  /** Does the mark show its newest (unsynced) bytes? Default: yes, as when only the process was killed. */
+  /** True if the mark's unsynced contents survive. Defaults to true, as when only the process is killed. */
   readonly newestMark?: boolean
 }
 
 export type MemoryDisk = LogDisk & {
-  /** Set to make writes fail: before anything landed, or after everything did. */
+  /** Makes writes fail. With 'fails-but-lands', the data is written before the error is thrown. */
   fault: 'none' | 'full' | 'fails' | 'fails-but-lands'
-  /** Awaited between the landing of a write and its being on disk; the simulator's virtual disk. */
+  /** Awaited after a write becomes visible and before it is durable, to simulate disk latency. */
   delay: (() => Promise<void>) | null
-  /** Counts, for tests that assert that nothing was written. */
+  /** Counters for tests that assert that nothing was written. */
   writes: number
   syncs: number
-  /** The machine as it comes up again; this disk is dead from here on: its writes never return. */
+  /** Simulates a crash and returns the disk after the reboot. Writes to the old disk never complete. */
   crash(what?: Crash): MemoryDisk
-  /** Every stored value, to damage: key as hex. */
+  /** All stored values by hex key, so that tests can corrupt them. */
   readonly values: Map<string, Uint8Array>
   readonly blobs: Map<string, Uint8Array>
 }
@@ -84,14 +83,14 @@ class Memory implements MemoryDisk {
       puts: puts.map(({ key, value }) => [hex(key), Uint8Array.from(value)]),
       deletes: deletes.map(hex),
     }
-    perform(this.values, write)
+    applyWrite(this.values, write)
     this.unsynced.push(write)
     if (this.delay !== null) await this.delay()
     if (this.dead) return new Promise(() => {})
     if (this.fault === 'fails-but-lands') throw new Error('EIO: i/o error')
     if (!sync) return
     this.syncs++
-    for (const w of this.unsynced) perform(this.durable, w)
+    for (const w of this.unsynced) applyWrite(this.durable, w)
     this.unsynced = []
   }
 
@@ -107,7 +106,7 @@ class Memory implements MemoryDisk {
     next.boot = this.boot + 1
     next.durable = new Map(this.durable)
     this.unsynced.forEach((w, i) => {
-      if (what.kept?.(i, this.unsynced.length) ?? false) perform(next.durable, w)
+      if (what.kept?.(i, this.unsynced.length) ?? false) applyWrite(next.durable, w)
     })
     next.values = new Map(next.durable)
     next.mark = what.newestMark === false ? this.durableMark : this.mark
@@ -183,7 +182,7 @@ class Memory implements MemoryDisk {
 const hex = (key: Uint8Array): string =>
   Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('hex')
 
-const perform = (map: Map<string, Uint8Array>, write: Write): void => {
+const applyWrite = (map: Map<string, Uint8Array>, write: Write): void => {
   for (const key of write.deletes) map.delete(key)
   for (const [key, value] of write.puts) map.set(key, value)
 }

@@ -1,6 +1,5 @@
-// The bytes of the log: keys, entries chained by CRC, the meta record, the mark. Pure; all integers
-// little-endian except in keys (big-endian, so that they sort). Refuses: to decide what a mismatch means;
-// store.ts does.
+// Binary encoding of the log: keys, CRC-chained entries, the meta record and the mark. Integers are
+// little-endian, except in keys, which are big-endian so that they sort.
 
 import { crc32 } from 'node:zlib'
 import type { Entry, HardState } from '@skep/raft'
@@ -8,10 +7,13 @@ import type { Entry, HardState } from '@skep/raft'
 export const FORMAT = 'skep log 1'
 
 const ENTRY = 2
-/** Bytes before an entry's data: index 8, term 8, type 4, length 4, predecessor's CRC 4, CRC 4. */
+/**
+ * Size of an entry's header. Fields in bytes: index 8, term 8, type 4, length 4, previous entry's CRC 4, CRC
+ * 4.
+ */
 export const ENTRY_HEADER_BYTES = 32
 
-/** Key of entry `index` of a group: kind 1, group 4, index 8. */
+/** Returns the key of an entry. Fields in bytes: kind 1, group 4, index 8. */
 export const entryKey = (group: number, index: number): Uint8Array => {
   const key = Buffer.allocUnsafe(13)
   key[0] = ENTRY
@@ -21,18 +23,18 @@ export const entryKey = (group: number, index: number): Uint8Array => {
   return key
 }
 
-const named = (kind: number, group: number): Uint8Array => {
+const recordKey = (kind: number, group: number): Uint8Array => {
   const key = Buffer.alloc(5)
   key[0] = kind
   key.writeUInt32BE(group, 1)
   return key
 }
-export const metaKey = (group: number): Uint8Array => named(1, group)
-export const snapshotKey = (group: number): Uint8Array => named(3, group)
-export const identityKey = (group: number): Uint8Array => named(4, group)
-/** Version 0.1.0 does not look there. */
-export const livesKey = (group: number): Uint8Array => named(5, group)
-/** The range that holds every entry key of a group. */
+export const metaKey = (group: number): Uint8Array => recordKey(1, group)
+export const snapshotKey = (group: number): Uint8Array => recordKey(3, group)
+export const identityKey = (group: number): Uint8Array => recordKey(4, group)
+/** Key of the other members' incarnations. Version 0.1.0 ignores it. */
+export const livesKey = (group: number): Uint8Array => recordKey(5, group)
+/** Returns the key range that contains all entries of a group. */
 export const entryRange = (group: number): [Uint8Array, Uint8Array] => [
   entryKey(group, 0),
   Buffer.concat([entryKey(group, 0).subarray(0, 5), Buffer.alloc(9, 0xff)]),
@@ -46,8 +48,7 @@ const get64 = (b: Buffer, at: number): number => b.readUInt32LE(at) + b.readUInt
 const asBuffer = (b: Uint8Array): Buffer => Buffer.from(b.buffer, b.byteOffset, b.byteLength)
 
 /**
- * Writes header and data at `at`; returns the entry's CRC: of predecessor's CRC, header and data, in that
- * order.
+ * Writes an entry's header and data at `at`. Returns its CRC over header and data, seeded with `previousCrc`.
  */
 export const putEntry = (to: Buffer, at: number, entry: Entry, previousCrc: number): number => {
   put64(to, at, entry.index)
@@ -67,7 +68,7 @@ export const putEntry = (to: Buffer, at: number, entry: Entry, previousCrc: numb
 
 export type EntryRecord = { readonly entry: Entry; readonly previousCrc: number; readonly crc: number }
 
-/** The record, or a sentence on what is wrong with it. */
+/** Decodes and verifies an entry. Returns an error message if it is corrupt. */
 export const getEntry = (bytes: Uint8Array, index: number): EntryRecord | string => {
   if (bytes.byteLength < ENTRY_HEADER_BYTES) return `entry ${index} is cut short`
   const b = asBuffer(bytes)
@@ -82,20 +83,20 @@ export const getEntry = (bytes: Uint8Array, index: number): EntryRecord | string
   return { entry: { index, term: get64(b, 8), type: b.readUInt32LE(16), data }, previousCrc, crc }
 }
 
-/** Rewritten by every batch, so that each batch says what the log holds. */
+/** Summary of the log's state, rewritten atomically with every batch. */
 export type Meta = {
-  /** Batches written so far, this one included. */
+  /** Number of batches written, including this one. */
   readonly batch: number
-  /** The last batch known to be on disk when this one was begun. */
+  /** The last batch known to be durable when this one started. */
   readonly synced: number
   readonly hardState: HardState
-  /** The entry before the first one kept: what the chain and Raft's term checks begin with. */
+  /** The entry before the first stored one, where the CRC chain and Raft's term checks start. */
   readonly before: Point
   readonly last: Point
   readonly incarnation: number
-  /** Index of the adopted snapshot; 0: none. */
+  /** Index of the current snapshot, or 0 if there is none. */
   readonly snapshotIndex: number
-  /** CRC of the identity record; 0: none was stored. */
+  /** CRC of the identity record, or 0 if there is none. */
   readonly identityCrc: number
 }
 export type Point = { readonly index: number; readonly term: number; readonly crc: number }
@@ -118,7 +119,7 @@ export const encodeMeta = (m: Meta): Uint8Array => {
   return b
 }
 
-/** Null: not a meta record, or altered. */
+/** Decodes a meta record. Returns null if it is malformed or corrupt. */
 export const decodeMeta = (bytes: Uint8Array): Meta | null => {
   const b = asBuffer(bytes)
   if (b.length !== META_BYTES || b.readUInt32LE(0) !== META_MAGIC) return null
@@ -136,9 +137,12 @@ export const decodeMeta = (bytes: Uint8Array): Meta | null => {
   }
 }
 
-/** Written after a sync has returned: never ahead of what is on disk. */
+/**
+ * A checkpoint of the log's state, kept outside the store to detect lost batches. It is written after a sync
+ * returns, so it is never ahead of the disk.
+ */
 export type Mark = {
-  /** Marks written so far, this one included: the newer slot is the higher one. */
+  /** Number of marks written, including this one. The slot with the higher number is newer. */
   readonly sequence: number
   readonly batch: number
   readonly lastIndex: number
@@ -146,11 +150,11 @@ export type Mark = {
   readonly term: number
   readonly vote: number
   readonly commit: number
-  /** Some batches may not be synced (`--fsync interval`). */
+  /** True if batches may be unsynced (`--fsync interval`). */
   readonly loose: boolean
-  /** Stopped in order. */
+  /** True after a clean shutdown. */
   readonly clean: boolean
-  /** Which start of the machine wrote this. */
+  /** Identifies the boot of the machine during which this was written. */
   readonly boot: number
 }
 
@@ -173,7 +177,7 @@ export const encodeMark = (m: Mark): Uint8Array => {
   return b
 }
 
-/** The newer of the two slots; null when neither is whole. */
+/** Decodes the newest valid slot. Returns null if neither is valid. */
 export const decodeMark = (bytes: Uint8Array): Mark | null => {
   let best: Mark | null = null
   for (let at = 0; at + MARK_BYTES <= bytes.byteLength; at += MARK_BYTES) {

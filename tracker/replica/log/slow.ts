@@ -1,13 +1,13 @@
-// A disk that is slow on request: each write of the log waits first. Refuses: to lose or reorder any.
+// Fault injection that delays the log's writes without losing or reordering them.
 
 import { setTimeout as wait } from 'node:timers/promises'
 import type { LogDisk } from './disk.ts'
 
-export class Slowness {
+export class DiskDelay {
   private delayMs = 0
   private untilMs = 0
 
-  /** For `forMs` from now on each write takes `delayMs` longer; 0: no more. */
+  /** Delays each write by `delayMs` for the next `forMs`. A `forMs` of 0 ends the fault. */
   begin(delayMs: number, forMs: number): void {
     this.delayMs = delayMs
     this.untilMs = performance.now() + forMs
@@ -19,15 +19,15 @@ export class Slowness {
   }
 }
 
-/** The same disk, whose store passes there before each write. */
-export function slowable(disk: LogDisk, slowness: Slowness): LogDisk {
+/** Patches `disk` so that its store waits for the injected delay before each write. */
+export function withDiskDelay(disk: LogDisk, slowness: DiskDelay): LogDisk {
   const open = disk.openStore.bind(disk)
   disk.openStore = async () => {
     const store = await open()
     const write = store.write.bind(store)
-    store.write = async (...asked) => {
+    store.write = async (...args) => {
       await slowness.pass()
-      await write(...asked)
+      await write(...args)
     }
     return store
   }

@@ -1,7 +1,6 @@
-// Snapshot files: frames of [length 4, CRC 4, bytes], each CRC over its predecessor's and the frame, a frame
-// of length 0 at the end. Two phases: the whole file is on disk under its name before any record names it, so
-// a crash in the middle leaves the old snapshot valid. Refuses: to look into a chunk; the machine checks its
-// own.
+// Snapshot file format: a sequence of frames [length 4, CRC 4, bytes], ended by a frame of length 0. Each CRC
+// is seeded with the previous one. The file is durable before any record refers to it, so a crash leaves the
+// old snapshot valid. The state machine validates the contents of the chunks.
 
 import { crc32 } from 'node:zlib'
 import type { ConfState } from '@skep/raft'
@@ -9,10 +8,10 @@ import type { LogDisk } from './disk.ts'
 import type { SnapshotRecord, SnapshotWriter } from './log.ts'
 import { LogDamaged } from './log.ts'
 
-/** Largest chunk taken, bytes: what a reader may have to hold at once. */
+/** Maximum chunk size, which bounds a reader's memory. */
 export const CHUNK_LIMIT_BYTES = 16 * 1024 * 1024
 
-/** Length and CRC of a frame. */
+/** Size of a frame header: length and CRC. */
 const HEADER_BYTES = 8
 
 export const snapshotBlobName = (at: { index: number; term: number }): string =>
@@ -21,7 +20,7 @@ export const snapshotBlobName = (at: { index: number; term: number }): string =>
 export const writeSnapshotBlob = async (
   disk: LogDisk,
   at: { index: number; term: number; confState: ConfState },
-  named: (record: SnapshotRecord) => Promise<void>,
+  onCommitted: (record: SnapshotRecord) => Promise<void>,
 ): Promise<SnapshotWriter> => {
   const blob = await disk.createBlob(snapshotBlobName(at))
   let bytes = 0
@@ -40,7 +39,7 @@ export const writeSnapshotBlob = async (
   }
   return {
     async write(...all) {
-      // One of length 0 would be the end.
+      // Skip empty chunks, because a length of 0 marks the end.
       const some = all.filter((chunk) => chunk.byteLength > 0)
       for (const { byteLength } of some) {
         if (byteLength > CHUNK_LIMIT_BYTES) throw new RangeError(`a chunk of ${byteLength} bytes`)
@@ -53,7 +52,7 @@ export const writeSnapshotBlob = async (
       await frames([new Uint8Array(0)])
       await blob.finish()
       const record = { index: at.index, term: at.term, confState: at.confState, bytes, chunks, crc }
-      await named(record)
+      await onCommitted(record)
       return record
     },
     abort: () => blob.abort(),
@@ -61,15 +60,15 @@ export const writeSnapshotBlob = async (
 }
 
 /**
- * Chunks in order, each valid until the next is read; throws LogDamaged at the first that does not fit its
- * record.
+ * Yields a snapshot's chunks in order, each valid until the next is read. Throws LogDamaged if the file is
+ * corrupt or does not match `record`.
  */
 export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): AsyncGenerator<Uint8Array> {
   const name = snapshotBlobName(record)
   const damaged = (what: string): LogDamaged => new LogDamaged(`${disk.place}, file ${name}`, what)
   const pieces = await disk.readBlob(name)
   if (pieces === null) throw damaged('the snapshot is missing')
-  const torn = new TornFrame()
+  const assembler = new FrameAssembler()
   let crc = 0
   let chunks = 0
   let ended = false
@@ -77,12 +76,12 @@ export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): 
     const bytes = Buffer.from(piece.buffer, piece.byteOffset, piece.byteLength)
     for (let at = 0; at < bytes.length; ) {
       if (ended) throw damaged('the snapshot is not the one that was written')
-      const frame = torn.held > 0 ? null : wholeAt(bytes, at)
-      if (frame === null) at += torn.add(bytes, at)
+      const frame = assembler.held > 0 ? null : completeFrameAt(bytes, at)
+      if (frame === null) at += assembler.add(bytes, at)
       else at += frame.length
-      const whole = frame ?? torn.whole()
-      if (torn.length > CHUNK_LIMIT_BYTES + HEADER_BYTES)
-        throw damaged(`chunk ${chunks} claims ${torn.length - HEADER_BYTES} bytes`)
+      const whole = frame ?? assembler.whole()
+      if (assembler.length > CHUNK_LIMIT_BYTES + HEADER_BYTES)
+        throw damaged(`chunk ${chunks} claims ${assembler.length - HEADER_BYTES} bytes`)
       if (whole === null) continue
       const chunk = whole.subarray(HEADER_BYTES)
       crc = crc32(chunk, crc)
@@ -98,24 +97,24 @@ export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): 
     throw damaged('the snapshot is not the one that was written')
 }
 
-/** The frame at `at` if all of it is in `bytes`. */
-const wholeAt = (bytes: Buffer, at: number): Buffer | null => {
+/** Returns the frame at `at`, or null if it extends beyond `bytes`. */
+const completeFrameAt = (bytes: Buffer, at: number): Buffer | null => {
   if (bytes.length - at < HEADER_BYTES) return null
   const end = at + HEADER_BYTES + bytes.readUInt32LE(at)
   return end <= bytes.length ? bytes.subarray(at, end) : null
 }
 
-/** A frame that lies in several pieces: put together in one buffer, which is used again. */
-class TornFrame {
+/** Reassembles a frame that spans several reads, in a reused buffer. */
+class FrameAssembler {
   private bytes = Buffer.allocUnsafe(64 * 1024)
   held = 0
 
-  /** Of the frame, as far as its header is there. */
+  /** Total length of the frame, or the header size while the header is incomplete. */
   get length(): number {
     return this.held < HEADER_BYTES ? HEADER_BYTES : HEADER_BYTES + this.bytes.readUInt32LE(0)
   }
 
-  /** Takes what belongs to it; returns how much. */
+  /** Consumes this frame's bytes from `piece`. Returns how many it consumed. */
   add(piece: Buffer, at: number): number {
     const n = Math.min(this.length - this.held, piece.length - at)
     this.bytes.set(piece.subarray(at, at + n), this.held)
@@ -128,7 +127,7 @@ class TornFrame {
     return n
   }
 
-  /** Null: something lacks. Valid until the next `add`. */
+  /** Returns the complete frame, valid until the next `add`, or null if it is incomplete. */
   whole(): Buffer | null {
     const { length } = this
     if (this.held < HEADER_BYTES || this.held < length) return null

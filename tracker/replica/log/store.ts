@@ -1,23 +1,24 @@
-// The log's promises, kept over any LogDisk: what was synced is there again after a restart, or the log
-// refuses. Refuses: repairing. A damaged log is reported with its place; only what was never promised is cut.
+// Implements LogStore on any LogDisk. Everything that was synced survives a restart, or opening fails with
+// the location of the corruption. The log is never repaired: only unsynced data may be discarded.
 //
-// How a torn tail is told from damage. Batches are atomic in the store and one is under way at a time, so a
-// crash can lose exactly the last batch, whole. Everything else is damage, and three witnesses find it:
-//   1. Each entry carries its predecessor's CRC, and the meta record, rewritten by every batch, names first and last
-//      entry with their CRCs: a hole, an altered entry or a missing end does not fit, whichever batch was lost.
-//   2. The meta record has a CRC of its own and a batch number.
-//   3. The mark, a file of its own, is written after each sync has returned, in place and without a sync: it can be
-//      older than the log, never ahead of it. A log that ends before its mark has lost what was on disk. This is what
-//      sees the loss of the *newest* batches, which leave no hole. (It reaches the disk on the system's own terms; we
-//      sync it once a second. So undetected stays: the last batches of that second damaged AND the machine's power
-//      lost. A process that is killed loses nothing of the mark.)
+// Batches are atomic and written one at a time, so a crash can lose only the whole last batch. Any other loss
+// is corruption, which three checks detect:
+// - Each entry includes its predecessor's CRC, and the meta record, rewritten by every batch, holds the CRCs
+//   at both ends of the log. This detects gaps, altered entries and a missing tail.
+// - The meta record has its own CRC and a batch number.
+// - The mark is a separate file, overwritten without fsync after each sync returns. It may lag behind the log
+//   but is never ahead, so a log that ends before its mark has lost synced data. This detects the loss of the
+//   newest batches, which leaves no gap.
+//
+// The mark is synced once per second. Corruption of the last second's batches therefore goes undetected only
+// if the machine also loses power. Killing the process does not lose the mark.
 
 import { crc32 } from 'node:zlib'
 import type { Entry, HardState } from '@skep/raft'
 import { checkLog, sealSnapshot } from './check.ts'
 import type { KeyValue, LogDisk, Pair } from './disk.ts'
 import type { LogBatch, LogStore, SnapshotRecord } from './log.ts'
-import { LogDamaged, LogWriteFailed, saysFull } from './log.ts'
+import { isDiskFullError, LogDamaged, LogWriteFailed } from './log.ts'
 import type { Meta, Point } from './record.ts'
 import {
   ENTRY_HEADER_BYTES,
@@ -34,27 +35,27 @@ import {
 import { readSnapshotBlob, snapshotBlobName, writeSnapshotBlob } from './snapshot.ts'
 
 export type LogOptions = {
-  /** Raft group whose keys these are. */
+  /** ID of the Raft group, which is part of every key. */
   readonly group: number
-  /** `--fsync interval`: batches without `sync` are allowed. */
+  /** True for `--fsync interval`, which allows batches without `sync`. */
   readonly loose: boolean
 }
 
-/** Keys deleted in one batch while compacting. */
+/** Maximum number of keys deleted per batch during compaction. */
 const COMPACT_KEYS = 4096
 
 type Job = {
   readonly puts: readonly Pair[]
   readonly deletes: readonly Uint8Array[]
   readonly sync: boolean
-  /** The meta record after this job, from the one before it. */
+  /** Derives the meta record after this job from the previous one. */
   readonly change: (meta: Meta) => Meta
   readonly landed: () => void
   readonly resolve: () => void
   readonly reject: (error: Error) => void
 }
 
-/** Opens and checks the log: LogLocked, LogFormat, LogDamaged or LogWriteFailed when it cannot be used. */
+/** Opens and verifies the log. Rejects with LogLocked, LogFormat, LogDamaged or LogWriteFailed. */
 export const openLog = async (disk: LogDisk, options: LogOptions): Promise<LogStore> => {
   const fresh = await disk.claim()
   let store: KeyValue | undefined
@@ -76,20 +77,20 @@ class Log implements LogStore {
   private readonly boot: number
   private store: KeyValue
   private meta: Meta
-  /** The end of the log once everything queued has landed. */
+  /** The last entry once all queued jobs are written. */
   private tail: Point
   private markSequence = 0
   private jobs: Job[] = []
   private running = false
-  /** Reused for the records of one append, which is copied by the store or kept while it is pending. */
+  /** Encoding buffer. It is reused only when no earlier append is pending. */
   private buffer = Buffer.allocUnsafe(64 * 1024)
-  /** Bytes of each entry from `before` on to `tail`, and their sum. */
+  /** Size of each stored entry, oldest first. Their sum is in the next field. */
   private sizes: number[]
-  private kept: number
+  private totalBytes: number
   private closed = false
   private reclaiming: Promise<void> = Promise.resolve()
-  /** Index of the newest snapshot that is in force or about to be. */
-  private newest: number
+  /** Index of the newest snapshot that is adopted or being adopted. */
+  private newestSnapshotIndex: number
   snapshot: SnapshotRecord | null
   identity: Uint8Array | null
   lives: Uint8Array | null
@@ -113,9 +114,9 @@ class Log implements LogStore {
     this.meta = found.meta
     this.tail = found.meta.last
     this.sizes = found.sizes
-    this.kept = sum(found.sizes)
+    this.totalBytes = sum(found.sizes)
     this.snapshot = found.snapshot
-    this.newest = found.snapshot?.index ?? 0
+    this.newestSnapshotIndex = found.snapshot?.index ?? 0
     this.identity = found.identity
     this.lives = found.lives
     this.began = found.meta.batch
@@ -124,7 +125,10 @@ class Log implements LogStore {
     this.unclean = mark?.loose === true && !mark.clean && (mark.boot !== this.boot || this.boot === 0)
   }
 
-  /** The first batch of this life says that the log is in use and shows that the disk takes writes. */
+  /**
+   * Writes an empty batch, which marks the log as in use and proves that the disk is writable. Then deletes
+   * stale snapshot files.
+   */
   async start(markSequence: number): Promise<LogStore> {
     this.markSequence = markSequence
     await this.run([], [], true, (m) => m)
@@ -145,7 +149,7 @@ class Log implements LogStore {
     return this.tail.index
   }
   get bytes(): number {
-    return this.kept
+    return this.totalBytes
   }
 
   append(batch: LogBatch): Promise<void> {
@@ -154,7 +158,7 @@ class Log implements LogStore {
     let deletes: Uint8Array[] = []
     let tail = this.tail
     if (snapshot) {
-      this.newest = snapshot.index
+      this.newestSnapshotIndex = snapshot.index
       deletes = this.keysBetween(this.meta.before.index + 1, tail.index)
       tail = { index: snapshot.index, term: snapshot.term, crc: 0 }
     }
@@ -171,9 +175,9 @@ class Log implements LogStore {
     if (snapshot) puts.push({ key: this.keys.snapshot, value: sealSnapshot(snapshot) })
     this.tail = written.last
     const landed = (): void => {
-      this.kept -= sum(this.sizes.splice(snapshot ? 0 : tail.index - this.meta.before.index))
+      this.totalBytes -= sum(this.sizes.splice(snapshot ? 0 : tail.index - this.meta.before.index))
       for (const size of written.sizes) this.sizes.push(size)
-      this.kept += sum(written.sizes)
+      this.totalBytes += sum(written.sizes)
       if (snapshot) this.snapshot = snapshot
     }
     return this.run(
@@ -219,19 +223,20 @@ class Log implements LogStore {
       const from = this.meta.before.index + 1
       const to = Math.min(end, from + COMPACT_KEYS - 1)
       const before = this.point(to)
-      // Not synced: what a crash brings back lies before `before` in no later batch, or is cut again.
+      // No sync is needed: entries that reappear after a crash are covered by the snapshot and compacted
+      // again.
       await this.run(
         [],
         this.keysBetween(from, to),
         false,
         (m) => ({ ...m, before }),
         () => {
-          this.kept -= sum(this.sizes.splice(0, to - from + 1))
+          this.totalBytes -= sum(this.sizes.splice(0, to - from + 1))
         },
       )
     }
     const { group } = this.options
-    // Only space is at stake, and it is given back with the next one at the latest.
+    // Ignore errors. Only disk space is affected, and the next compaction reclaims it.
     this.reclaiming = this.store.reclaim(entryKey(group, 0), entryKey(group, end)).catch(() => {})
   }
 
@@ -265,12 +270,13 @@ class Log implements LogStore {
   createSnapshot: LogStore['createSnapshot'] = (at, adopt) =>
     writeSnapshotBlob(this.disk, at, async (record) => {
       if (!adopt) return
-      // A newer one came from the leader while this one was being written: the log may begin behind it.
-      if (record.index <= this.newest) {
-        if (record.index < this.newest) await this.disk.removeBlob(snapshotBlobName(record))
+      // A newer snapshot arrived from the leader while this one was being written, so the log may start after
+      // this one.
+      if (record.index <= this.newestSnapshotIndex) {
+        if (record.index < this.newestSnapshotIndex) await this.disk.removeBlob(snapshotBlobName(record))
         return
       }
-      this.newest = record.index
+      this.newestSnapshotIndex = record.index
       const puts = [{ key: this.keys.snapshot, value: sealSnapshot(record) }]
       const old = this.snapshot
       const change = (m: Meta): Meta => ({ ...m, snapshotIndex: record.index })
@@ -292,7 +298,7 @@ class Log implements LogStore {
     try {
       this.store = await this.disk.openStore()
       const found = await checkLog(this.disk, this.store, this.options.group, false)
-      // The failed batch may have landed or not; anything else is not ours.
+      // The failed batch may or may not have been written. Any other batch number is corruption.
       if (found.meta.batch < this.meta.batch || found.meta.batch > this.meta.batch + 1)
         throw new LogDamaged(
           this.disk.place,
@@ -304,7 +310,7 @@ class Log implements LogStore {
       }
     } catch (error) {
       if (error instanceof LogDamaged) throw error
-      throw (this.failed = new LogWriteFailed(saysFull(error), error))
+      throw (this.failed = new LogWriteFailed(isDiskFullError(error), error))
     }
     this.failed = null
   }
@@ -390,19 +396,18 @@ class Log implements LogStore {
         return
       }
       this.jobs.push({ puts, deletes, sync, change, landed, resolve, reject })
-      if (!this.running) void this.work()
+      if (!this.running) void this.drainJobs()
     })
   }
 
-  private async work(): Promise<void> {
+  private async drainJobs(): Promise<void> {
     this.running = true
     for (let job = this.jobs[0]; job !== undefined; job = this.jobs[0]) {
       try {
         await this.write(job)
       } catch (error) {
-        // What is queued stays queued, in order, until `heal` has written it; each caller hears of the
-        // failure.
-        this.failed = new LogWriteFailed(saysFull(error), error)
+        // Reject every caller, but keep the jobs queued in order so that `heal` can write them.
+        this.failed = new LogWriteFailed(isDiskFullError(error), error)
         this.running = false
         for (const waiting of this.jobs) waiting.reject(this.failed)
         return

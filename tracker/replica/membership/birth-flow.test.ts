@@ -1,5 +1,5 @@
-// A cluster is born and grows over a network and disks that fail at every step: there is one cluster or none
-// yet, every member has an ID of its own, and nobody starts before all have theirs on disk.
+// Tests bootstrap and joining with a crash injected at every step. At most one cluster forms, every member
+// gets a unique ID, and no member starts before all IDs are on disk.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,10 +9,16 @@ import type { LogStore } from '../log/log.ts'
 import { type MemoryDisk, memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
 import { decodeIdentity, type Identity } from './birth.ts'
-import { Birth, BirthRefused, firstDirectory } from './birth-flow.ts'
-import { decodeQuestion, decodeSaid, encodeQuestion, encodeSaid, type Said } from './birth-words.ts'
+import { Bootstrap, BootstrapError, firstDirectory } from './birth-flow.ts'
+import {
+  decodeMembershipQuery,
+  decodeMembershipResponse,
+  encodeMembershipQuery,
+  encodeMembershipResponse,
+  type MembershipResponse,
+} from './birth-words.ts'
 
-class Cut extends Error {
+class Unreachable extends Error {
   readonly wrongKey: boolean
   constructor(wrongKey = false) {
     super('nobody there')
@@ -24,24 +30,27 @@ type Replica = {
   readonly name: string
   disk: MemoryDisk
   log: LogStore | null
-  birth: Birth | null
+  birth: Bootstrap | null
   life: number
   born: Identity | null
   refused: string
   said: string[]
   settled: Promise<void>
-  /** Null comes when this life ends. */
+  /** Resolves with null when this incarnation is killed. */
   gone: PromiseWithResolvers<null>
 }
 
-/** Replicas whose questions and writes are counted: a crash is "before the n-th". */
-class Town {
+/**
+ * A set of replicas whose requests and disk writes are counted as steps, so that a crash can be injected
+ * before step n.
+ */
+class TestCluster {
   readonly replicas = new Map<string, Replica>()
   readonly random: Random
   steps = 0
   crash: { readonly at: number; readonly who: string; readonly lost: boolean } | null = null
   crashed: Promise<void> | null = null
-  /** A running cluster's answers, by address. */
+  /** Request handlers of an already running cluster, by address. */
   readonly others = new Map<string, (question: Uint8Array) => Promise<Uint8Array>>()
   wrongKeys = new Set<string>()
   fit: (name: string) => string | null = () => null
@@ -82,7 +91,7 @@ class Town {
     if (log === null) return
     r.log = log
     const alive = (): boolean => r.life === life
-    // What a dead process asked for never comes back.
+    // Calls made by a killed process never return.
     const step = async (): Promise<void> => {
       if (!alive()) return new Promise(() => {})
       this.steps++
@@ -93,7 +102,7 @@ class Town {
       if (!alive()) return new Promise(() => {})
     }
     const list = this.lists.get(name) ?? this.names
-    r.birth = new Birth({
+    r.birth = new Bootstrap({
       log: {
         get identity() {
           return log.identity
@@ -118,16 +127,16 @@ class Town {
       learner: false,
       ask: async (address, question) => {
         await step()
-        const answer = await this.deliver(address, question)
+        const response = await this.deliver(address, question)
         await step()
-        return answer
+        return response
       },
       randomWord: () => this.random.word(),
       level: this.supports(name),
       birth: (clusterId, level) => ({ level, clusterId, room: 1 }),
       refuses: () => this.fit(name),
       pause: () => new Promise((resolve) => setImmediate(resolve)),
-      say: (sentence) => void r.said.push(sentence),
+      say: (message) => void r.said.push(message),
     })
     r.settled = r.birth.run().then(
       (identity) => {
@@ -135,7 +144,7 @@ class Town {
       },
       (error: Error) => {
         if (!alive()) return
-        if (!(error instanceof BirthRefused)) throw error
+        if (!(error instanceof BootstrapError)) throw error
         r.refused = error.message
       },
     )
@@ -145,13 +154,13 @@ class Town {
     const other = this.others.get(address)
     if (other !== undefined) return other(question)
     const name = address.split(':')[0]!
-    if (this.wrongKeys.has(name)) throw new Cut(true)
+    if (this.wrongKeys.has(name)) throw new Unreachable(true)
     const r = this.replicas.get(name)
     const life = r?.life
-    if (r === undefined || r.birth === null) throw new Cut()
-    const answer = await Promise.race([r.birth.answer(question), r.gone.promise])
-    if (answer === null || r.life !== life) throw new Cut()
-    return answer
+    if (r === undefined || r.birth === null) throw new Unreachable()
+    const response = await Promise.race([r.birth.answer(question), r.gone.promise])
+    if (response === null || r.life !== life) throw new Unreachable()
+    return response
   }
 
   async kill(name: string, lost = false): Promise<void> {
@@ -164,7 +173,7 @@ class Town {
     await new Promise((resolve) => setImmediate(resolve))
   }
 
-  /** Until all are members or refused; false: they go on asking. */
+  /** Runs until every replica is a member or was rejected. Returns false if some are still waiting. */
   async settle(turns = 400): Promise<boolean> {
     for (let i = 0; i < turns; i++) {
       await new Promise((resolve) => setImmediate(resolve))
@@ -188,8 +197,8 @@ class Town {
 
 const THREE = ['r0', 'r1', 'r2']
 
-const oneCluster = (town: Town): void => {
-  const born = [...town.replicas.values()].map((r) => r.born!)
+const assertOneCluster = (cluster: TestCluster): void => {
+  const born = [...cluster.replicas.values()].map((r) => r.born!)
   assert.equal(new Set(born.map((i) => i.clusterId)).size, 1)
   assert.equal(new Set(born.map((i) => i.memberId)).size, born.length)
   for (const i of born) {
@@ -200,13 +209,13 @@ const oneCluster = (town: Town): void => {
   }
 }
 
-test('three empty replicas become one cluster, and their logs begin alike', async () => {
-  const town = new Town(THREE)
-  for (const name of THREE) await town.start(name)
-  assert.ok(await town.settle())
-  oneCluster(town)
-  const ids = town.replicas.get('r0')!.born!.initialMembers.map((m) => m.id)
-  for (const r of town.replicas.values()) {
+test('three empty replicas bootstrap one cluster with identical initial logs', async () => {
+  const cluster = new TestCluster(THREE)
+  for (const name of THREE) await cluster.start(name)
+  assert.ok(await cluster.settle())
+  assertOneCluster(cluster)
+  const ids = cluster.replicas.get('r0')!.born!.initialMembers.map((m) => m.id)
+  for (const r of cluster.replicas.values()) {
     assert.deepEqual(r.log!.snapshot?.confState.voters, ids)
     assert.deepEqual(r.log!.hardState, { term: 1, vote: 0, commit: 1 })
     assert.deepEqual(
@@ -218,15 +227,15 @@ test('three empty replicas become one cluster, and their logs begin alike', asyn
   }
 })
 
-test('of four names three vote and one learns; alone nobody is asked', async () => {
-  const town = new Town(['r3', 'r1', 'r0', 'r2'])
-  for (const name of town.names) await town.start(name)
-  assert.ok(await town.settle())
-  const { confState } = town.replicas.get('r3')!.log!.snapshot!
-  const id = (name: string): number => town.replicas.get(name)!.born!.memberId
+test('four initial members become three voters and a learner; a single replica bootstraps alone', async () => {
+  const cluster = new TestCluster(['r3', 'r1', 'r0', 'r2'])
+  for (const name of cluster.names) await cluster.start(name)
+  assert.ok(await cluster.settle())
+  const { confState } = cluster.replicas.get('r3')!.log!.snapshot!
+  const id = (name: string): number => cluster.replicas.get(name)!.born!.memberId
   assert.deepEqual(confState.voters, ['r0', 'r1', 'r2'].map(id))
   assert.deepEqual(confState.learners, [id('r3')])
-  const alone = new Town([])
+  const alone = new TestCluster([])
   alone.add('r9')
   await alone.start('r9')
   assert.ok(await alone.settle())
@@ -235,79 +244,82 @@ test('of four names three vote and one learns; alone nobody is asked', async () 
   ])
 })
 
-test('nothing is formed while one is missing, and it is said whom', async () => {
-  const town = new Town(THREE)
-  await town.start('r0')
-  await town.start('r2')
-  assert.equal(await town.settle(30), false)
+test('bootstrap waits for a missing initial member and names it', async () => {
+  const cluster = new TestCluster(THREE)
+  await cluster.start('r0')
+  await cluster.start('r2')
+  assert.equal(await cluster.settle(30), false)
   for (const name of ['r0', 'r2']) {
-    assert.equal(town.replicas.get(name)!.log!.identity, null)
-    assert.match(town.replicas.get(name)!.said.join('\n'), /needs every initial member; no answer from .*r1/)
+    assert.equal(cluster.replicas.get(name)!.log!.identity, null)
+    assert.match(
+      cluster.replicas.get(name)!.said.join('\n'),
+      /needs every initial member; no answer from .*r1/,
+    )
   }
-  await town.start('r1')
-  assert.ok(await town.settle())
-  oneCluster(town)
+  await cluster.start('r1')
+  assert.ok(await cluster.settle())
+  assertOneCluster(cluster)
 })
 
-test('a crash of anybody before any step leaves one cluster in the end', async () => {
-  let most = 0
+test('a crash of any replica before any step still results in one cluster', async () => {
+  let maxSteps = 0
   for (const who of THREE)
     for (let at = 1; ; at++) {
-      const town = new Town(THREE, at)
-      town.crash = { at, who, lost: false }
-      for (const name of THREE) await town.start(name)
-      assert.ok(await town.settle(), `crash of ${who} before step ${at} never settles`)
-      oneCluster(town)
-      town.stop()
-      most = Math.max(most, at)
-      if (town.crashed === null) break
+      const cluster = new TestCluster(THREE, at)
+      cluster.crash = { at, who, lost: false }
+      for (const name of THREE) await cluster.start(name)
+      assert.ok(await cluster.settle(), `crash of ${who} before step ${at} never settles`)
+      assertOneCluster(cluster)
+      cluster.stop()
+      maxSteps = Math.max(maxSteps, at)
+      if (cluster.crashed === null) break
     }
-  assert.ok(most > 15, `only ${most} steps`)
+  assert.ok(maxSteps > 15, `only ${maxSteps} steps`)
 })
 
-test('a disk lost before any step never makes two clusters that could both go on', async () => {
+test('losing a disk before any step never creates two viable clusters', async () => {
   for (const who of THREE)
     for (let at = 1; ; at++) {
-      const town = new Town(THREE, at)
-      town.crash = { at, who, lost: true }
-      for (const name of THREE) await town.start(name)
-      await town.settle(30)
-      // Whoever started did so in one cluster, or too few to have answered anything in the other.
+      const cluster = new TestCluster(THREE, at)
+      cluster.crash = { at, who, lost: true }
+      for (const name of THREE) await cluster.start(name)
+      await cluster.settle(30)
+      // At most one cluster ID may have enough started members to form a majority.
       const started = new Map<string, Set<string>>()
-      for (const r of town.replicas.values()) {
+      for (const r of cluster.replicas.values()) {
         const identity = r.log!.identity === null ? null : decodeIdentity(r.log!.identity, 2)
         if (identity === null || identity.phase !== undefined) continue
         started.set(identity.clusterId, (started.get(identity.clusterId) ?? new Set()).add(r.name))
       }
       assert.ok([...started.values()].filter((s) => s.size > 1).length <= 1, `${who} at ${at}`)
-      // An ID that may have voted is not given to an empty disk again.
-      const lost = town.replicas.get(who)!
-      const others = [...town.replicas.values()].filter((r) => r !== lost && r.born !== null)
+      // An ID that may have voted is not reused for an empty disk.
+      const lost = cluster.replicas.get(who)!
+      const others = [...cluster.replicas.values()].filter((r) => r !== lost && r.born !== null)
       if (lost.born !== null && others.length === 2 && lost.born.initialMembers.length > 0)
         assert.equal(lost.born.clusterId, others[0]!.born!.clusterId)
-      const crashed = town.crashed
-      town.stop()
+      const crashed = cluster.crashed
+      cluster.stop()
       if (crashed === null) break
     }
 })
 
-test('other lists, other names, other keys: nothing is formed, and it is said what to correct', async () => {
-  const town = new Town(THREE)
-  town.lists.set('r1', ['r1', 'r2'])
-  for (const name of THREE) await town.start(name)
-  assert.equal(await town.settle(30), false)
+test('a different member list, a wrong key or too little memory blocks bootstrap with an explanation', async () => {
+  const cluster = new TestCluster(THREE)
+  cluster.lists.set('r1', ['r1', 'r2'])
+  for (const name of THREE) await cluster.start(name)
+  assert.equal(await cluster.settle(30), false)
   assert.match(
-    town.replicas.get('r0')!.said.join('\n'),
+    cluster.replicas.get('r0')!.said.join('\n'),
     /"r1" was started with other --initial-members \(r1, r2\)/,
   )
-  town.stop()
-  const keys = new Town(['r0', 'r1'])
+  cluster.stop()
+  const keys = new TestCluster(['r0', 'r1'])
   keys.wrongKeys.add('r1')
   await keys.start('r0')
   await keys.settle(10)
   assert.match(keys.replicas.get('r0')!.said.join('\n'), /"r1": another network key/)
   keys.stop()
-  const small = new Town(THREE)
+  const small = new TestCluster(THREE)
   small.fit = (name) => (name === 'r2' ? 'too little memory: start it with --memory 2GiB' : null)
   for (const name of THREE) await small.start(name)
   assert.equal(await small.settle(30), false)
@@ -316,26 +328,29 @@ test('other lists, other names, other keys: nothing is formed, and it is said wh
   small.stop()
 })
 
-test('a cluster is born at the level that all its initial members support', async () => {
+test('a cluster bootstraps at the highest version that all initial members support', async () => {
   for (const oldest of [1, 2]) {
-    const town = new Town(THREE)
-    town.supports = (name) => (name === 'r1' ? oldest : 2)
-    for (const name of THREE) await town.start(name)
-    assert.equal(await town.settle(30), true)
-    for (const { born } of town.replicas.values()) {
+    const cluster = new TestCluster(THREE)
+    cluster.supports = (name) => (name === 'r1' ? oldest : 2)
+    for (const name of THREE) await cluster.start(name)
+    assert.equal(await cluster.settle(30), true)
+    for (const { born } of cluster.replicas.values()) {
       assert.equal((born!.birth as { level: number }).level, oldest)
       assert.equal(born!.version, oldest, 'an older version refuses the folder of a newer cluster')
     }
-    town.stop()
+    cluster.stop()
   }
 })
 
-/** A running cluster of one behind an address: it adds whom it is asked to add. */
-const running = (town: Town, leader = 'c0:1'): { joined: number[]; refuse: Said | null } => {
-  const state: { joined: number[]; refuse: Said | null } = { joined: [], refuse: null }
+/** Fakes a running single-member cluster that accepts join requests. */
+const fakeRunningCluster = (
+  cluster: TestCluster,
+  leader = 'c0:1',
+): { joined: number[]; refuse: MembershipResponse | null } => {
+  const state: { joined: number[]; refuse: MembershipResponse | null } = { joined: [], refuse: null }
   const members = [{ id: 7, name: 'c0', address: leader }]
-  const reply = (at: string, bytes: Uint8Array): Said => {
-    const q = decodeQuestion(bytes)!
+  const reply = (at: string, bytes: Uint8Array): MembershipResponse => {
+    const q = decodeMembershipQuery(bytes)!
     if (q.ask === 'record') return { is: 'record', clusterId: 'abc', birth: { room: 3 }, members }
     if (q.ask !== 'join') return { is: 'member', name: 'c0', clusterId: 'abc', id: 7 }
     if (at !== leader) return { is: 'elsewhere', name: 'c0', address: leader, sentence: 'ask c0' }
@@ -347,18 +362,19 @@ const running = (town: Town, leader = 'c0:1'): { joined: number[]; refuse: Said 
       members: [...members, { id: q.id, name: q.name, address: q.address }],
     }
   }
-  for (const at of ['c0:1', 'c1:1']) town.others.set(at, async (bytes) => encodeSaid(reply(at, bytes)))
+  for (const at of ['c0:1', 'c1:1'])
+    cluster.others.set(at, async (bytes) => encodeMembershipResponse(reply(at, bytes)))
   return state
 }
 
-test('a newcomer writes down who it will be before it asks, and asks the leader', async () => {
-  const town = new Town([])
-  town.join = ['c1:1']
-  const state = running(town)
-  town.add('r5')
-  await town.start('r5')
-  assert.ok(await town.settle())
-  const identity = town.replicas.get('r5')!.born!
+test('a joining replica persists its identity first and is redirected to the leader', async () => {
+  const cluster = new TestCluster([])
+  cluster.join = ['c1:1']
+  const state = fakeRunningCluster(cluster)
+  cluster.add('r5')
+  await cluster.start('r5')
+  assert.ok(await cluster.settle())
+  const identity = cluster.replicas.get('r5')!.born!
   assert.deepEqual(state.joined, [identity.memberId])
   assert.deepEqual([identity.clusterId, identity.birth, identity.initialMembers], ['abc', { room: 3 }, []])
   assert.deepEqual(
@@ -367,50 +383,50 @@ test('a newcomer writes down who it will be before it asks, and asks the leader'
       .sort(),
     ['c0', 'r5'],
   )
-  // It begins with nothing: its leader sends it the state.
-  assert.equal(town.replicas.get('r5')!.log!.snapshot, null)
+  // It starts with an empty log and gets the state from the leader.
+  assert.equal(cluster.replicas.get('r5')!.log!.snapshot, null)
 })
 
-test('a newcomer that crashes before any step asks again under the same ID', async () => {
+test('a joining replica that crashes before any step retries with the same ID', async () => {
   for (let at = 1; ; at++) {
-    const town = new Town([])
-    town.join = ['c1:1']
-    const state = running(town)
-    town.add('r5')
-    town.crash = { at, who: 'r5', lost: false }
-    await town.start('r5')
-    assert.ok(await town.settle(), `step ${at}`)
+    const cluster = new TestCluster([])
+    cluster.join = ['c1:1']
+    const state = fakeRunningCluster(cluster)
+    cluster.add('r5')
+    cluster.crash = { at, who: 'r5', lost: false }
+    await cluster.start('r5')
+    assert.ok(await cluster.settle(), `step ${at}`)
     assert.equal(new Set(state.joined).size, 1)
-    assert.equal(state.joined[0], town.replicas.get('r5')!.born!.memberId)
-    if (town.crashed === null) break
+    assert.equal(state.joined[0], cluster.replicas.get('r5')!.born!.memberId)
+    if (cluster.crashed === null) break
   }
 })
 
-test('an initial member that comes back empty joins what the others are, as somebody new', async () => {
-  const town = new Town(['c0', 'c1', 'r5'])
-  running(town)
-  await town.start('r5')
+test('an initial member with an empty disk joins the existing cluster as a new member', async () => {
+  const cluster = new TestCluster(['c0', 'c1', 'r5'])
+  fakeRunningCluster(cluster)
+  await cluster.start('r5')
   for (let i = 0; i < 40; i++) await new Promise((resolve) => setImmediate(resolve))
-  assert.equal(town.replicas.get('r5')!.born?.clusterId, 'abc')
-  town.stop()
+  assert.equal(cluster.replicas.get('r5')!.born?.clusterId, 'abc')
+  cluster.stop()
 })
 
-test('a refusal is repeated to the admin until it is over; a final one ends the start', async () => {
-  const town = new Town([])
-  town.join = ['c0:1']
-  const state = running(town)
+test('a temporary rejection is logged once and retried; a final one fails startup', async () => {
+  const cluster = new TestCluster([])
+  cluster.join = ['c0:1']
+  const state = fakeRunningCluster(cluster)
   state.refuse = { is: 'refused', sentence: 'a member called r5 is alive', final: false }
-  const r = town.add('r5')
-  await town.start('r5')
-  await town.settle(20)
+  const r = cluster.add('r5')
+  await cluster.start('r5')
+  await cluster.settle(20)
   assert.match(r.said.join(), /r5 asks to be added: a member called r5 is alive/)
   assert.equal(r.said.length, 1)
   state.refuse = { is: 'refused', sentence: 'member 3 was removed', final: true }
-  assert.ok(await town.settle())
+  assert.ok(await cluster.settle())
   assert.equal(r.refused, 'member 3 was removed')
-  const narrow = new Town([])
+  const narrow = new TestCluster([])
   narrow.join = ['c0:1']
-  running(narrow)
+  fakeRunningCluster(narrow)
   narrow.fit = () => 'too little memory'
   const n = narrow.add('r6')
   await narrow.start('r6')
@@ -419,7 +435,7 @@ test('a refusal is repeated to the admin until it is over; a final one ends the 
   assert.equal(n.log!.identity, null)
 })
 
-test('what is no question and no answer is null', () => {
+test('malformed requests and responses decode to null', () => {
   for (const text of [
     '',
     '{',
@@ -429,9 +445,9 @@ test('what is no question and no answer is null', () => {
     '{"v":1,"ask":"toString"}',
     '{"v":1,"ask":"pledge"}',
   ])
-    assert.equal(decodeQuestion(Buffer.from(text)), null)
+    assert.equal(decodeMembershipQuery(Buffer.from(text)), null)
   const bad = { v: 1, ask: 'pledge', pledge: { clusterId: 'a', birth: 1, initialMembers: [{ name: 3 }] } }
-  assert.equal(decodeQuestion(Buffer.from(JSON.stringify(bad))), null)
-  assert.equal(decodeSaid(Buffer.from('{"v":1,"is":"done","sentence":"x","members":{}}')), null)
-  assert.deepEqual(decodeQuestion(encodeQuestion({ ask: 'who' })), { v: 1, ask: 'who' })
+  assert.equal(decodeMembershipQuery(Buffer.from(JSON.stringify(bad))), null)
+  assert.equal(decodeMembershipResponse(Buffer.from('{"v":1,"is":"done","sentence":"x","members":{}}')), null)
+  assert.deepEqual(decodeMembershipQuery(encodeMembershipQuery({ ask: 'who' })), { v: 1, ask: 'who' })
 })

@@ -1,127 +1,136 @@
-// The way from a data directory to a member: asks the others, forms a cluster with them or joins theirs, and
-// answers their questions meanwhile. birth.ts decides every step; here they are taken, each on disk before
-// anybody hears of it. Refuses: to serve. Whoever runs it opens the front ends when the birth record is
-// applied, not before.
+// Runs a replica's bootstrap: queries the other replicas, forms a new cluster with them or joins theirs, and
+// responds to their queries meanwhile. birth.ts decides each step. This module executes it, and persists each
+// result before telling any other replica. The caller opens the front ends only after the bootstrap record is
+// applied.
 
 import { begin } from '../log/begin.ts'
 import type { LogStore } from '../log/log.ts'
 import {
-  type Answer,
-  type BirthFacts,
-  birthStep,
+  acceptClusterProposal,
+  assignInitialMembers,
+  type BootstrapInput,
   decodeIdentity,
   encodeIdentity,
   type Identity,
   memberIdOf,
-  namedMembers,
-  takePledge,
+  nextBootstrapStep,
+  type ProbeResult,
 } from './birth.ts'
 import {
-  decodeQuestion,
-  decodeSaid,
-  encodeQuestion,
-  encodeSaid,
-  type Question,
-  type Said,
+  decodeMembershipQuery,
+  decodeMembershipResponse,
+  encodeMembershipQuery,
+  encodeMembershipResponse,
+  type MembershipQuery,
+  type MembershipResponse,
 } from './birth-words.ts'
 import { type Directory, directoryOf } from './directory.ts'
 
-/** Between two rounds of questions, milliseconds. */
+/** Interval between rounds of queries. */
 const ROUND_MS = 500
-/** From a member to the leader it names, and on. */
-const MOST_HOPS = 4
+/** Maximum number of redirects to the leader. */
+const MAX_REDIRECTS = 4
 
-export type BirthOptions = {
+export type BootstrapOptions = {
   readonly log: Pick<LogStore, 'identity' | 'setIdentity' | 'snapshot' | 'createSnapshot' | 'append'>
   readonly name: string
-  /** `host:port` under which the others reach this replica; '' for one that is alone. */
+  /** The advertised `host:port` of this replica, or '' for a standalone one. */
   readonly address: string
-  /** `--initial-members`, this replica's included; empty: alone. */
+  /** `--initial-members`, including this replica. Empty for a standalone replica. */
   readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
-  /** `--join`: addresses of members of a running cluster; null: not asked for. */
+  /** `--join`: addresses of members of a running cluster, or null if the option is not set. */
   readonly join: readonly string[] | null
-  /** Where else others may be, asked each time; null: nobody said. Then, too, it only ever joins. */
+  /**
+   * Returns the current addresses from the peers file, or null if there is none. With a peers file and no
+   * initial members, the replica only joins and never creates a cluster.
+   */
   readonly introducers?: () => readonly string[] | null
-  /** Joins as a learner for ever. */
+  /** If true, joins as a permanent learner. */
   readonly learner: boolean
-  /** `--id`: the number by which people are to call it; absent: that of its name. */
+  /** The requested member number (`--id`). If absent, it is derived from the name. */
   readonly number?: number
   /**
-   * One question, one answer (probe.ts `ask`). Rejects when nobody answers; `wrongKey` on the error: another
-   * key.
+   * Sends one request and returns the response (see probe.ts). Rejects if there is none. The error has
+   * `wrongKey` set if the network keys differ.
    */
   readonly ask: (address: string, question: Uint8Array) => Promise<Uint8Array>
-  /** 32 random bits, of the secure sort. */
+  /** Returns 32 cryptographically secure random bits. */
   readonly randomWord: () => number
-  /** The highest level that this replica supports. */
+  /** The highest cluster version that this replica supports. */
   readonly level: number
-  /** The machine's birth record of a new cluster that begins at `level`. */
+  /** Creates the state machine's bootstrap record for a new cluster at version `level`. */
   readonly birth: (clusterId: string, level: number) => unknown
   /**
-   * Why this replica cannot be a member of a cluster with this record (say, too little memory); null: it can.
+   * Returns the reason why this replica cannot run a cluster with this bootstrap record, such as too little
+   * memory, or null if it can.
    */
   readonly refuses: (birth: unknown) => string | null
-  /** `--load`: a new cluster begins alone, with a saved table; the other initial members join it. */
+  /** `--load`: bootstraps a single-member cluster from a backup. The other initial members then join it. */
   readonly load?: Load | null
   readonly pause: (ms: number) => Promise<void>
-  /** What is awaited, whenever that changes. */
+  /** Reports what bootstrap is waiting for, whenever that changes. */
   readonly say: (sentence: string) => void
 }
 
 export type Load = {
   readonly file: string
-  /** Writes cluster, table and identity into the log; safe to repeat after a crash. Rejects: BirthRefused. */
+  /**
+   * Writes the cluster, the table and the identity to the log. Safe to repeat after a crash. Rejects if the
+   * backup is unusable.
+   */
   readonly begin: () => Promise<Identity>
 }
 
-/** A replica that cannot start as it was told to. The message is for an admin. */
-export class BirthRefused extends Error {
-  override readonly name = 'BirthRefused'
+/** The replica cannot start with its configuration. The message is meant for the administrator. */
+export class BootstrapError extends Error {
+  override readonly name = 'BootstrapError'
 }
 
-/** It was told to stop before it was a member. */
-export class BirthStopped extends Error {
-  override readonly name = 'BirthStopped'
+/** The replica was stopped before it became a member. */
+export class BootstrapStopped extends Error {
+  override readonly name = 'BootstrapStopped'
 }
 
-export class Birth {
-  private readonly o: BirthOptions
+export class Bootstrap {
+  private readonly o: BootstrapOptions
   private identity: Identity | null
-  private said = ''
+  private response = ''
   private stopped = false
-  /** A crash came in the middle of `load`, which is done again. */
-  private readonly torn: boolean
-  /** Writes of the identity, one after the other: a record may come in while we make our own. */
+  /** True if a crash interrupted `load`, which must be repeated. */
+  private readonly loadInterrupted: boolean
+  /**
+   * Serializes identity writes, because another replica's record may arrive while this one creates its own.
+   */
   private writing: Promise<unknown> = Promise.resolve()
 
-  constructor(options: BirthOptions) {
+  constructor(options: BootstrapOptions) {
     this.o = options
     const { identity } = options.log
     const known = identity === null ? null : decodeIdentity(identity, options.level)
-    this.torn = known?.phase === 'restoring' && (options.load ?? null) !== null
-    this.identity = this.torn ? null : known
+    this.loadInterrupted = known?.phase === 'restoring' && (options.load ?? null) !== null
+    this.identity = this.loadInterrupted ? null : known
   }
 
   /**
-   * Until this replica is a member. Rejects with BirthRefused, BirthStopped, or when the disk fails. Safe to
-   * repeat after a crash.
+   * Resolves once this replica is a member. Rejects if it cannot start, is stopped, or the disk fails. Safe
+   * to repeat after a crash.
    */
   async run(): Promise<Identity> {
     const load = this.o.load ?? null
     if (load !== null && this.identity !== null)
-      this.tell(`--load ${load.file} is left alone: this data folder belongs to a cluster already`)
+      this.report(`--load ${load.file} is left alone: this data folder belongs to a cluster already`)
     for (;;) {
-      if (this.stopped) throw new BirthStopped('stopped before it was a member')
-      const step = birthStep(await this.facts())
-      if (step.kind === 'resume') return await this.begun(step.identity)
-      if (step.kind === 'refuse') throw new BirthRefused(step.reason)
+      if (this.stopped) throw new BootstrapStopped('stopped before it was a member')
+      const step = nextBootstrapStep(await this.facts())
+      if (step.kind === 'resume') return await this.initializeLog(step.identity)
+      if (step.kind === 'refuse') throw new BootstrapError(step.reason)
       if (step.kind === 'start') {
         await this.write((now) => (now?.clusterId === step.identity.clusterId ? step.identity : now))
         continue
       }
       if (step.kind === 'create' && load !== null) {
         if (step.level < this.o.level)
-          throw new BirthRefused(
+          throw new BootstrapError(
             `--load ${load.file}: an initial member runs an older version, which cannot read it`,
           )
         this.identity = await load.begin()
@@ -131,54 +140,61 @@ export class Birth {
         await this.create(step.members, step.level)
         continue
       }
-      if (step.kind === 'join' && load !== null) this.leaveAlone(load)
-      if (step.kind === 'join' && (await this.choose(step.through))) continue
-      if (step.kind === 'ask' && (await this.enter(step.identity))) continue
+      if (step.kind === 'join' && load !== null) this.skipLoad(load)
+      if (step.kind === 'join' && (await this.prepareJoin(step.through))) continue
+      if (step.kind === 'ask' && (await this.requestJoin(step.identity))) continue
       if (step.kind === 'pledge') await this.pledge(step.to, step.reason)
-      if (step.kind === 'wait') this.tell(step.reason)
+      if (step.kind === 'wait') this.report(step.reason)
       await this.o.pause(ROUND_MS)
     }
   }
 
-  /** There is a cluster, which gives its own state. */
-  private leaveAlone({ file }: Load): void {
-    if (this.torn)
-      throw new BirthRefused(
+  /**
+   * Skips `--load`, because an existing cluster will supply the state. Fails if an earlier load was
+   * interrupted.
+   */
+  private skipLoad({ file }: Load): void {
+    if (this.loadInterrupted)
+      throw new BootstrapError(
         `--load ${file} was not done when this replica ended, and there is a cluster by now: delete this data folder, then it joins`,
       )
-    this.tell(`--load ${file} is left alone: this replica joins a cluster that is there`)
+    this.report(`--load ${file} is left alone: this replica joins a cluster that is there`)
   }
 
-  /** Makes `run` end before its next step. */
+  /** Makes `run` reject before its next step. */
   stop(): void {
     this.stopped = true
   }
 
-  /** For `Receiver.question` until `run` has ended; MemberDesk answers afterwards. */
+  /**
+   * Handles requests for `Receiver.question` until `run` ends. The membership controller handles them
+   * afterwards.
+   */
   async answer(bytes: Uint8Array): Promise<Uint8Array> {
-    const question = decodeQuestion(bytes)
-    return encodeSaid(await this.reply(question))
+    const question = decodeMembershipQuery(bytes)
+    return encodeMembershipResponse(await this.reply(question))
   }
 
-  private async reply(question: Question | null): Promise<Said> {
+  private async reply(question: MembershipQuery | null): Promise<MembershipResponse> {
     if (question === null) return { is: 'refused', sentence: 'a question of another version', final: true }
     if (question.ask === 'pledge') {
-      const unfit = this.o.refuses(question.pledge.birth)
-      if (unfit !== null) return { is: 'refused', sentence: `"${this.o.name}": ${unfit}`, final: true }
-      let fault = ''
-      // Promised only when it is on disk.
+      const incompatibility = this.o.refuses(question.pledge.birth)
+      if (incompatibility !== null)
+        return { is: 'refused', sentence: `"${this.o.name}": ${incompatibility}`, final: true }
+      let rejection = ''
+      // Acknowledge the record only after it is on disk.
       await this.write((now) => {
-        const taken = takePledge(this.named(now), question.pledge)
-        if (typeof taken === 'string') fault = taken
+        const taken = acceptClusterProposal(this.named(now), question.pledge)
+        if (typeof taken === 'string') rejection = taken
         return typeof taken === 'string' ? now : taken
       })
-      if (fault !== '') return { is: 'refused', sentence: fault, final: false }
+      if (rejection !== '') return { is: 'refused', sentence: rejection, final: false }
     } else if (question.ask !== 'who')
       return { is: 'later', sentence: `"${this.o.name}" is no member of a cluster yet` }
     return this.who()
   }
 
-  private who(): Said {
+  private who(): MembershipResponse {
     const { name } = this.o
     const now = this.identity
     if (now === null || now.phase === 'joining')
@@ -196,7 +212,7 @@ export class Birth {
     return this.o.initialMembers.map((m) => m.name)
   }
 
-  private named(identity: Identity | null): Omit<BirthFacts, 'answers'> {
+  private named(identity: Identity | null): Omit<BootstrapInput, 'answers'> {
     return {
       level: this.o.level,
       identity,
@@ -206,37 +222,41 @@ export class Birth {
     }
   }
 
-  private async facts(): Promise<BirthFacts> {
+  private async facts(): Promise<BootstrapInput> {
     await this.writing
-    const whom = new Map<string, string>()
+    const targets = new Map<string, string>()
     if (this.identity === null) {
-      for (const m of this.o.initialMembers) if (m.name !== this.o.name) whom.set(m.name, m.address)
+      for (const m of this.o.initialMembers) if (m.name !== this.o.name) targets.set(m.name, m.address)
       const named = new Set(this.o.initialMembers.map((m) => m.address))
       for (const address of [...(this.o.join ?? []), ...(this.introducers() ?? [])])
-        if (address !== this.o.address && !named.has(address)) whom.set(address, address)
+        if (address !== this.o.address && !named.has(address)) targets.set(address, address)
     } else if (this.identity.phase === 'forming')
       for (const m of this.identity.initialMembers)
-        if (m.name !== this.o.name && m.address !== undefined) whom.set(m.name, m.address)
-    const answers = new Map<string, Answer>()
+        if (m.name !== this.o.name && m.address !== undefined) targets.set(m.name, m.address)
+    const answers = new Map<string, ProbeResult>()
     await Promise.all(
-      [...whom].map(async ([name, address]) => void answers.set(name, await this.ask(address))),
+      [...targets].map(async ([name, address]) => void answers.set(name, await this.ask(address))),
     )
     return { ...this.named(this.identity), answers }
   }
 
-  private async ask(address: string): Promise<Answer> {
-    const said = await this.put(address, { ask: 'who' })
-    if ('silent' in said) return said.silent
-    if (said.is === 'empty') return { ...said, kind: 'empty' }
-    if (said.is === 'forming') return { ...said, kind: 'forming' }
-    if (said.is === 'member') return { kind: 'member', clusterId: said.clusterId, name: said.name }
+  private async ask(address: string): Promise<ProbeResult> {
+    const response = await this.request(address, { ask: 'who' })
+    if ('silent' in response) return response.silent
+    if (response.is === 'empty') return { ...response, kind: 'empty' }
+    if (response.is === 'forming') return { ...response, kind: 'forming' }
+    if (response.is === 'member')
+      return { kind: 'member', clusterId: response.clusterId, name: response.name }
     return { kind: 'silent', reason: 'it answered something else' }
   }
 
-  private async put(address: string, question: Question): Promise<Said | { silent: Answer }> {
+  private async request(
+    address: string,
+    question: MembershipQuery,
+  ): Promise<MembershipResponse | { silent: ProbeResult }> {
     try {
-      const said = decodeSaid(await this.o.ask(address, encodeQuestion(question)))
-      return said ?? { silent: { kind: 'silent', reason: 'what it answered is malformed' } }
+      const response = decodeMembershipResponse(await this.o.ask(address, encodeMembershipQuery(question)))
+      return response ?? { silent: { kind: 'silent', reason: 'what it answered is malformed' } }
     } catch (error) {
       const { wrongKey, certificate } = error as { wrongKey?: unknown; certificate?: unknown }
       if (wrongKey === true) return { silent: { kind: 'wrong key' } }
@@ -255,7 +275,7 @@ export class Birth {
     const clusterId = hex() + hex() + hex() + hex()
     const address = (name: string): string | undefined =>
       name === o.name && o.address !== '' ? o.address : o.initialMembers.find((m) => m.name === name)?.address
-    const initialMembers = namedMembers(members, address, () => this.memberId())
+    const initialMembers = assignInitialMembers(members, address, () => this.memberId())
     const me = initialMembers.find((m) => m.name === o.name)!
     const identity: Identity = {
       version: level,
@@ -266,7 +286,7 @@ export class Birth {
       birth: o.birth(clusterId, level),
       ...(initialMembers.length > 1 ? { phase: 'forming' } : {}),
     }
-    // Meanwhile somebody may have handed us a record: that one counts.
+    // A record received from another replica in the meantime takes precedence.
     await this.write((now) => now ?? identity)
   }
 
@@ -278,29 +298,32 @@ export class Birth {
     const answers = await Promise.all(
       to.map(async (name) => {
         const address = initialMembers.find((m) => m.name === name)?.address ?? ''
-        const said = await this.put(address, { ask: 'pledge', pledge })
-        return 'is' in said && said.is === 'refused' ? said.sentence : ''
+        const response = await this.request(address, { ask: 'pledge', pledge })
+        return 'is' in response && response.is === 'refused' ? response.sentence : ''
       }),
     )
     const sentence = [...answers.filter((a) => a !== ''), reason].filter((s) => s !== '').join('; ')
-    if (sentence !== '') this.tell(sentence)
+    if (sentence !== '') this.report(sentence)
   }
 
-  /** Reads the cluster's record and writes down who this replica will be in it. True: go on at once. */
-  private async choose(through: string): Promise<boolean> {
+  /**
+   * Fetches the cluster's bootstrap record and persists this replica's future identity. Returns true to
+   * continue without a pause.
+   */
+  private async prepareJoin(through: string): Promise<boolean> {
     const { o } = this
-    if (o.address === '') throw new BirthRefused('a member needs an address that the others can reach')
+    if (o.address === '') throw new BootstrapError('a member needs an address that the others can reach')
     const address = o.initialMembers.find((m) => m.name === through)?.address ?? through
     const who = await this.ask(address)
     if (who.kind !== 'member') return false
-    const said = await this.put(address, { ask: 'record', clusterId: who.clusterId })
-    if ('silent' in said || said.is !== 'record') {
-      this.tell('sentence' in said ? said.sentence : `"${through}" does not answer any more`)
+    const response = await this.request(address, { ask: 'record', clusterId: who.clusterId })
+    if ('silent' in response || response.is !== 'record') {
+      this.report('sentence' in response ? response.sentence : `"${through}" does not answer any more`)
       return false
     }
-    const unfit = o.refuses(said.birth)
-    if (unfit !== null) throw new BirthRefused(unfit)
-    const { clusterId, birth, members } = said
+    const incompatibility = o.refuses(response.birth)
+    if (incompatibility !== null) throw new BootstrapError(incompatibility)
+    const { clusterId, birth, members } = response
     const identity: Identity = {
       version: 1,
       clusterId,
@@ -315,13 +338,22 @@ export class Birth {
     return true
   }
 
-  /** Asks to be added, following the way to the leader. True: it is done. */
-  private async enter(identity: Identity): Promise<boolean> {
+  /** Requests to join, following redirects to the leader. Returns true on success. */
+  private async requestJoin(identity: Identity): Promise<boolean> {
     const { o } = this
     const { clusterId, memberId: id, name } = identity
     const { address: own, learner, level } = o
     const called = o.number === undefined ? {} : { number: o.number }
-    const question: Question = { ask: 'join', clusterId, id, name, address: own, learner, level, ...called }
+    const question: MembershipQuery = {
+      ask: 'join',
+      clusterId,
+      id,
+      name,
+      address: own,
+      learner,
+      level,
+      ...called,
+    }
     const addresses = [
       ...(o.join ?? []),
       ...(this.introducers() ?? []),
@@ -330,32 +362,35 @@ export class Birth {
     ]
     let sentence = 'no member of the cluster answers'
     for (const address of new Set(addresses.filter((a) => a !== '' && a !== o.address))) {
-      const said = await this.follow(address, question)
-      if ('silent' in said || !('sentence' in said)) continue
-      sentence = said.sentence
-      if (said.is === 'refused' && said.final) throw new BirthRefused(said.sentence)
-      if (said.is !== 'done') continue
+      const response = await this.followRedirects(address, question)
+      if ('silent' in response || !('sentence' in response)) continue
+      sentence = response.sentence
+      if (response.is === 'refused' && response.final) throw new BootstrapError(response.sentence)
+      if (response.is !== 'done') continue
       await this.write((now) => {
         const { phase, ...member } = now ?? identity
-        return { ...member, known: said.members }
+        return { ...member, known: response.members }
       })
       return true
     }
-    this.tell(`${name} asks to be added: ${sentence}`)
+    this.report(`${name} asks to be added: ${sentence}`)
     return false
   }
 
-  private async follow(address: string, question: Question): Promise<Said | { silent: Answer }> {
-    let said = await this.put(address, question)
-    for (let hop = 0; hop < MOST_HOPS && 'is' in said && said.is === 'elsewhere'; hop++)
-      said = await this.put(said.address, question)
-    return said
+  private async followRedirects(
+    address: string,
+    question: MembershipQuery,
+  ): Promise<MembershipResponse | { silent: ProbeResult }> {
+    let response = await this.request(address, question)
+    for (let hop = 0; hop < MAX_REDIRECTS && 'is' in response && response.is === 'elsewhere'; hop++)
+      response = await this.request(response.address, question)
+    return response
   }
 
-  private async begun(identity: Identity): Promise<Identity> {
-    const unfit = this.o.refuses(identity.birth)
-    if (unfit !== null) throw new BirthRefused(unfit)
-    await beginAs(this.o.log, identity)
+  private async initializeLog(identity: Identity): Promise<Identity> {
+    const incompatibility = this.o.refuses(identity.birth)
+    if (incompatibility !== null) throw new BootstrapError(incompatibility)
+    await initLogForIdentity(this.o.log, identity)
     return identity
   }
 
@@ -370,17 +405,17 @@ export class Birth {
     return done
   }
 
-  private tell(sentence: string): void {
-    if (sentence !== this.said) this.o.say(sentence)
-    this.said = sentence
+  private report(sentence: string): void {
+    if (sentence !== this.response) this.o.say(sentence)
+    this.response = sentence
   }
 }
 
 /**
- * The log's beginning, of an initial member; a newcomer has none: its leader sends it the state. Safe to
- * repeat.
+ * Initializes the log of an initial member. A joining member starts with an empty log and gets the state from
+ * the leader. Idempotent.
  */
-export const beginAs = async (
+export const initLogForIdentity = async (
   log: Pick<LogStore, 'snapshot' | 'createSnapshot' | 'append'>,
   identity: Identity,
 ): Promise<void> => {
@@ -389,7 +424,7 @@ export const beginAs = async (
   if (identity.initialMembers.length > 0) await begin(log, ids(false), ids(true))
 }
 
-/** Whom a member knows before it has restored a snapshot or applied an entry. For MembersMachine. */
+/** Returns the initial directory for MembersMachine, before any snapshot or entry is applied. */
 export const firstDirectory = (identity: Identity): Directory =>
   directoryOf(
     identity.initialMembers.length > 0

@@ -1,18 +1,18 @@
-// What replicas ask each other outside of Raft, and what they answer: who are you, take this record, let me
-// in, let me go. JSON, one question and one answer a connection; whoever asks has proved the network key.
-// Refuses: by null, whatever is malformed.
+// Requests and responses that replicas exchange outside Raft to bootstrap, join and leave a cluster. Each
+// authenticated connection carries one JSON request and one response. The decoders return null for malformed
+// input.
 
-import type { Pledge } from './birth.ts'
+import type { ClusterProposal } from './birth.ts'
 import type { Member } from './directory.ts'
 
-export type Question =
-  /** Who are you? */
+export type MembershipQuery =
+  /** Asks for the replica's identity and bootstrap state. */
   | { readonly ask: 'who' }
-  /** Here is the record of the cluster that we form. */
-  | { readonly ask: 'pledge'; readonly pledge: Pledge }
-  /** What is the record of your cluster? For a newcomer, before it chooses an ID. */
+  /** Delivers the record of the cluster that is being formed. */
+  | { readonly ask: 'pledge'; readonly pledge: ClusterProposal }
+  /** Asks for the cluster's bootstrap record. A joining replica sends this before it chooses an ID. */
   | { readonly ask: 'record'; readonly clusterId: string }
-  /** Add me. Safe to repeat. */
+  /** Asks to add the sender as a member. Idempotent. */
   | {
       readonly ask: 'join'
       readonly clusterId: string
@@ -20,20 +20,24 @@ export type Question =
       readonly name: string
       readonly address: string
       readonly learner: boolean
-      /** The highest level that it supports; the first version did not say. */
+      /**
+       * The highest cluster version that the sender supports. Absent from the first release, which means 1.
+       */
       readonly level?: number
-      /** `--id`, if it was told one. */
+      /** The requested member number (`--id`), if any. */
       readonly number?: number
     }
-  /** Remove me: I am being stopped for good. Safe to repeat. */
+  /** Asks to remove the sender permanently. Idempotent. */
   | { readonly ask: 'leave'; readonly clusterId: string; readonly id: number }
 
-export type Said =
+export type MembershipResponse =
   | {
       readonly is: 'empty'
       readonly name: string
       readonly initialMembers: readonly string[]
-      /** The highest level that it supports; the first version did not say. */
+      /**
+       * The highest cluster version that the sender supports. Absent from the first release, which means 1.
+       */
       readonly level?: number
     }
   | {
@@ -43,24 +47,24 @@ export type Said =
       readonly initialMembers: readonly string[]
     }
   | { readonly is: 'member'; readonly name: string; readonly clusterId: string; readonly id: number }
-  /** `birth`: as in the identity, keys and all. */
+  /** `birth` is the bootstrap record from the identity, including its secret keys. */
   | {
       readonly is: 'record'
       readonly clusterId: string
       readonly birth: unknown
       readonly members: readonly Member[]
     }
-  /** Done: added, or removed. */
+  /** The member was added or removed. */
   | { readonly is: 'done'; readonly sentence: string; readonly members: readonly Member[] }
-  /** Ask the leader. */
+  /** Redirects to the leader. */
   | { readonly is: 'elsewhere'; readonly name: string; readonly address: string; readonly sentence: string }
-  /** Ask again soon. */
+  /** The request should be retried shortly. */
   | { readonly is: 'later'; readonly sentence: string }
-  /** `final`: asking again changes nothing. */
+  /** The request was rejected. If `final` is true, a retry will not help. */
   | { readonly is: 'refused'; readonly sentence: string; readonly final: boolean }
 
-export const encodeQuestion = (question: Question): Uint8Array => encode(question)
-export const encodeSaid = (said: Said): Uint8Array => encode(said)
+export const encodeMembershipQuery = (query: MembershipQuery): Uint8Array => encode(query)
+export const encodeMembershipResponse = (response: MembershipResponse): Uint8Array => encode(response)
 
 const encode = (value: unknown): Uint8Array =>
   new TextEncoder().encode(JSON.stringify({ v: 1, ...(value as object) }))
@@ -81,25 +85,25 @@ const FIELDS: Record<string, Record<string, 'string' | 'number' | 'boolean' | 'o
   refused: { sentence: 'string', final: 'boolean' },
 }
 
-export const decodeQuestion = (bytes: Uint8Array): Question | null => {
+export const decodeMembershipQuery = (bytes: Uint8Array): MembershipQuery | null => {
   const value = parse(bytes)
-  if (value === null || typeof value.ask !== 'string' || !fits(value, value.ask)) return null
+  if (value === null || typeof value.ask !== 'string' || !hasFields(value, value.ask)) return null
   if (!isCountOrAbsent(value.level) || !isCountOrAbsent(value.number)) return null
   if (value.ask === 'pledge' && !isPledge(value.pledge)) return null
-  return value as Question
+  return value as MembershipQuery
 }
 
-export const decodeSaid = (bytes: Uint8Array): Said | null => {
+export const decodeMembershipResponse = (bytes: Uint8Array): MembershipResponse | null => {
   const value = parse(bytes)
   if (value === null || typeof value.is !== 'string') return null
-  if (!fits(value, value.is === 'record' ? 'is record' : value.is)) return null
+  if (!hasFields(value, value.is === 'record' ? 'is record' : value.is)) return null
   if (!isCountOrAbsent(value.level)) return null
   for (const key of ['members', 'initialMembers'])
     if (value[key] !== undefined && !Array.isArray(value[key])) return null
-  return value as Said
+  return value as MembershipResponse
 }
 
-const fits = (value: Record<string, unknown>, kind: string): boolean => {
+const hasFields = (value: Record<string, unknown>, kind: string): boolean => {
   const fields = Object.hasOwn(FIELDS, kind) ? FIELDS[kind] : undefined
   if (fields === undefined) return false
   return Object.entries(fields).every(([key, type]) => typeof value[key] === type && value[key] !== null)

@@ -1,16 +1,16 @@
-// What an empty replica may do, case by case, and who a full one is.
+// Tests the bootstrap decisions for empty and initialized data directories.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import {
-  type Answer,
-  birthStep,
+  acceptClusterProposal,
   decodeIdentity,
   encodeIdentity,
   type Identity,
   memberIdOf,
-  takePledge,
+  nextBootstrapStep,
+  type ProbeResult,
 } from './birth.ts'
 
 const identity: Identity = {
@@ -21,17 +21,17 @@ const identity: Identity = {
   initialMembers: [{ name: 'r0', id: 5 }],
   birth: { any: 'thing' },
 }
-const EMPTY: Answer = { kind: 'empty' }
-const SILENT: Answer = { kind: 'silent' }
-const of = (clusterId: string): Answer => ({ kind: 'member', clusterId })
+const EMPTY: ProbeResult = { kind: 'empty' }
+const SILENT: ProbeResult = { kind: 'silent' }
+const of = (clusterId: string): ProbeResult => ({ kind: 'member', clusterId })
 
 const step = (
   name: string,
-  answers: Record<string, Answer>,
+  answers: Record<string, ProbeResult>,
   initialMembers = ['r0', 'r1', 'r2'],
   more: { identity?: Identity; joinOnly?: boolean } = {},
 ): string => {
-  const s = birthStep({
+  const s = nextBootstrapStep({
     identity: more.identity ?? null,
     name,
     initialMembers,
@@ -44,36 +44,36 @@ const step = (
   return 'reason' in s ? `${s.kind}: ${s.reason}` : `${s.kind} ${s.identity.clusterId}`
 }
 
-test('alone and empty: a new cluster', () => {
+test('an empty standalone replica creates a cluster', () => {
   assert.equal(step('r0', {}, []), 'create r0')
   assert.equal(step('r0', {}, ['r0']), 'create r0')
 })
 
-test('a full directory resumes under its own name only', () => {
+test('an initialized directory resumes only under its own name', () => {
   assert.equal(step('r0', {}, [], { identity }), 'resume c1')
   assert.match(step('r1', {}, [], { identity }), /^refuse: .*belongs to "r0"/)
 })
 
-test('the lowest name creates, once all are there and empty', () => {
+test('the lowest name creates the cluster once all initial members are reachable and empty', () => {
   assert.equal(step('r0', { r1: EMPTY, r2: EMPTY }), 'create r0 r1 r2')
   assert.match(step('r1', { r0: EMPTY, r2: EMPTY }), /^wait: "r0" will create/)
   assert.match(step('r0', { r1: EMPTY, r2: SILENT }), /^wait: .*no answer from r2/)
   assert.match(step('r0', {}), /^wait: .*r1, r2/)
 })
 
-test('where a cluster exists it is joined, even by the lowest name with a lost disk', () => {
+test('an existing cluster is joined, even by the lowest name after it lost its disk', () => {
   assert.equal(step('r0', { r1: of('c1'), r2: SILENT }), 'join c1 through r1')
   assert.equal(step('r9', { r1: of('c1') }, [], { joinOnly: true }), 'join c1 through r1')
   assert.match(step('r9', { r1: EMPTY }, [], { joinOnly: true }), /^wait/)
 })
 
-test('two clusters, or a list without this replica: refused', () => {
+test('rejects two different clusters, and a member list without this replica', () => {
   assert.match(step('r0', { r1: of('c1'), r2: of('c2') }), /^refuse: .*c1.*c2/)
   assert.match(step('r7', {}), /^refuse: .*"r7"/)
 })
 
-test('others that were started otherwise are named, with what to correct', () => {
-  const r2: Answer = { kind: 'empty', name: 'r2', initialMembers: ['r1', 'r2'] }
+test('names misconfigured replicas and says what to correct', () => {
+  const r2: ProbeResult = { kind: 'empty', name: 'r2', initialMembers: ['r1', 'r2'] }
   assert.match(
     step('r0', { r1: EMPTY, r2 }),
     /^wait: "r2" was started with other --initial-members \(r1, r2\)/,
@@ -86,12 +86,12 @@ test('others that were started otherwise are named, with what to correct', () =>
   assert.match(step('r0', { r1: { kind: 'certificate', reason: 'too old' }, r2 }), /^wait: "r1": too old/)
 })
 
-test('a cluster that is being formed: its record is handed out, and it starts when all have it', () => {
+test('the creator distributes the record and starts once all members have it', () => {
   const initialMembers = ['r0', 'r1', 'r2'].map((name, i) => ({ name, id: i + 5 }))
   const forming: Identity = { ...identity, initialMembers, phase: 'forming' }
-  const has: Answer = { kind: 'forming', clusterId: 'c1' }
-  const next = (name: string, answers: Record<string, Answer>): ReturnType<typeof birthStep> =>
-    birthStep({
+  const has: ProbeResult = { kind: 'forming', clusterId: 'c1' }
+  const next = (name: string, answers: Record<string, ProbeResult>): ReturnType<typeof nextBootstrapStep> =>
+    nextBootstrapStep({
       identity: { ...forming, name },
       name,
       initialMembers: ['r0', 'r1', 'r2'],
@@ -109,11 +109,11 @@ test('a cluster that is being formed: its record is handed out, and it starts wh
   assert.equal(next('r1', { r0: of('c9'), r2: has }).kind, 'refuse')
 })
 
-test('a record is taken by an empty initial member, again by the same, and by nobody else', () => {
+test('a record is accepted only by a listed member that is empty or has one from the same creator', () => {
   const initialMembers = ['r0', 'r1', 'r2'].map((name, i) => ({ name, id: i + 5 }))
   const record = { clusterId: 'c1', initialMembers, birth: {} }
   const take = (name: string, has: Identity | null, mine = ['r0', 'r1', 'r2'], joinOnly = false): string => {
-    const taken = takePledge({ identity: has, name, initialMembers: mine, joinOnly }, record)
+    const taken = acceptClusterProposal({ identity: has, name, initialMembers: mine, joinOnly }, record)
     return typeof taken === 'string' ? taken : `${taken.memberId} ${taken.phase}`
   }
   const mine = (clusterId: string, first: string, phase?: 'forming'): Identity => ({
@@ -129,14 +129,14 @@ test('a record is taken by an empty initial member, again by the same, and by no
   assert.match(take('r1', null, ['r0', 'r1', 'r2'], true), /--join: it forms no new cluster/)
 })
 
-test('no two replicas ever create, whatever each of them hears', () => {
-  const answer = fc.constantFrom<Answer>(EMPTY, SILENT)
+test('at most one replica creates the cluster, whichever replicas respond', () => {
+  const response = fc.constantFrom<ProbeResult>(EMPTY, SILENT)
   const names = ['r0', 'r1', 'r2']
   fc.assert(
-    fc.property(fc.array(answer, { minLength: 6, maxLength: 6 }), (heard) => {
+    fc.property(fc.array(response, { minLength: 6, maxLength: 6 }), (responses) => {
       const creators = names.filter((name, i) => {
         const others = names.filter((n) => n !== name)
-        const s = step(name, { [others[0]!]: heard[i * 2]!, [others[1]!]: heard[i * 2 + 1]! })
+        const s = step(name, { [others[0]!]: responses[i * 2]!, [others[1]!]: responses[i * 2 + 1]! })
         return s.startsWith('create')
       })
       assert.ok(creators.length <= 1)
@@ -144,7 +144,7 @@ test('no two replicas ever create, whatever each of them hears', () => {
   )
 })
 
-test('identities survive the disk; member IDs are 52 bits and never 0', () => {
+test('identities round-trip; member IDs have 52 bits and are never 0', () => {
   assert.deepEqual(decodeIdentity(encodeIdentity(identity), 1), identity)
   assert.throws(() => decodeIdentity(Buffer.from('{"version":2}'), 1), /works at level 2.* up to 1: install/)
   fc.assert(

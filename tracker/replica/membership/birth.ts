@@ -1,58 +1,65 @@
-// What a replica without a cluster may do, and who a replica with one is. Pure: asking others, chance and the
-// disk are the shell's (birth-flow.ts). Refuses: guessing. A cluster is created once, by one member, and only
-// when nobody can have another one.
+// Pure decision logic for bootstrap, and the replica's persisted identity. birth-flow.ts supplies network,
+// randomness and disk. A cluster is created once, by one member, and only when no initial member can belong
+// to another one.
 //
-// How a cluster of several comes to be, so that a crash at any step is harmless:
-//   1. The lowest name finds all initial members there and empty. It writes the record of the cluster (IDs of all,
-//      settings, keys) to its own disk first, as *forming*, then hands it to the others, who write it as *forming* too.
-//   2. Only when all have it does it start: it drops the mark, begins its log and says so. The others hear that, start too.
-// Nobody votes before it has started, and nobody starts before all have written their ID down. So whoever
-// comes back empty before a start may be given its ID again; after it, it joins as a new member, under a new
-// ID.
+// Bootstrap has two phases, so that a crash at any step is harmless:
+// - Phase 1: the member with the lowest name finds all initial members reachable and empty. It persists the
+//   cluster record (member IDs, settings, keys) as `forming` and sends it to the others, which persist it as
+//   `forming` too.
+// - Phase 2: once all have the record, it clears the phase and initializes its log. The others see that and
+//   do the same.
+//
+// No member votes before it has started, and none starts before all have persisted their IDs. A member that
+// loses its disk before the start can therefore get its ID again. After the start, it must join as a new
+// member with a new ID.
 
 import type { Member } from './directory.ts'
-import { MOST_VOTERS, oddUpTo } from './view.ts'
+import { MAX_VOTERS, oddUpTo } from './view.ts'
 
-/** Kept in the log's identity record: never changes as long as the directory lives, but for its phase. */
+/**
+ * A replica's identity, stored in the log's identity record. Its IDs and name are fixed once it is a member.
+ */
 export type Identity = {
   /**
-   * The level of the cluster as far as this replica has seen it, so that a version that does not know its
-   * rules refuses the folder.
+   * The latest cluster version that this replica has seen. Programs that do not support it reject the data
+   * directory.
    */
   readonly version: number
   /** 32 hexadecimal digits. */
   readonly clusterId: string
-  /** Random, 52 bits, never used again. */
+  /** A random 52-bit ID that is never reused. */
   readonly memberId: number
   readonly name: string
-  /** The members at the birth; empty for whoever joined later and finds its group in the log. */
-  readonly initialMembers: readonly Named[]
-  /** The birth record of the machine: capacity, keys, settings. Opaque here. */
+  /** The members at bootstrap. Empty for a replica that joined later. */
+  readonly initialMembers: readonly InitialMember[]
+  /** The state machine's bootstrap record (capacity, keys, settings), which is opaque to this module. */
   readonly birth: unknown
   /**
-   * forming: not every initial member has the record yet; joining: not added yet; restoring: a snapshot file
-   * is being written in. Absent: a member, it may start.
+   * Absent once the replica is a member and may start. Otherwise:
+   * - `forming`: not all initial members have the record yet.
+   * - `joining`: the replica has not been added yet.
+   * - `restoring`: a backup is being restored.
    */
   readonly phase?: 'forming' | 'joining' | 'restoring'
-  /** The members as a newcomer was told: whom it dials until it has their directory. */
+  /** The members reported to a joining replica, which it dials until it has the replicated directory. */
   readonly known?: readonly Member[]
 }
-export type Named = {
+export type InitialMember = {
   readonly name: string
   readonly id: number
-  /** `host:port` of its replica port; none for a replica alone. */
+  /** `host:port` of the replica port. Absent for a standalone replica. */
   readonly address?: string
-  /** Does not vote at first: an even number of members leaves one out. */
+  /** True if the member starts as a learner, to keep the number of voters odd and within the maximum. */
   readonly learner?: boolean
 }
 
-/** What a named member said of itself when asked. */
-export type Answer =
+/** The result of querying another replica for its bootstrap state. */
+export type ProbeResult =
   | { readonly kind: 'silent'; readonly reason?: string }
   | { readonly kind: 'wrong key' }
-  /** Somebody is there, and one of the two certificates does not do. */
+  /** The replica is reachable, but one side rejected the other's certificate. */
   | { readonly kind: 'certificate'; readonly reason: string }
-  /** `initialMembers`: as it was started with. */
+  /** `initialMembers` is the list that the replica was started with. */
   | {
       readonly kind: 'empty'
       readonly name?: string
@@ -67,37 +74,37 @@ export type Answer =
     }
   | { readonly kind: 'member'; readonly clusterId: string; readonly name?: string }
 
-export type BirthFacts = {
+export type BootstrapInput = {
   readonly identity: Identity | null
   readonly name: string
-  /** Names of `--initial-members`, this replica's included; empty: alone. */
+  /** The names in `--initial-members`, including this replica's. Empty for a standalone replica. */
   readonly initialMembers: readonly string[]
-  /** `--join`: only ever join, never create. */
+  /** If true (`--join`), the replica never creates a cluster. */
   readonly joinOnly: boolean
-  /** The highest level that this replica supports. */
+  /** The highest cluster version that this replica supports. */
   readonly level: number
-  /** By name (or address, with `--join`), of every other member that was asked. */
-  readonly answers: ReadonlyMap<string, Answer>
+  /** The results of querying the other replicas, keyed by name, or by address with `--join`. */
+  readonly answers: ReadonlyMap<string, ProbeResult>
 }
 
-export type BirthStep =
+export type BootstrapStep =
   | { readonly kind: 'resume'; readonly identity: Identity }
-  /** `level`: all initial members support it. */
+  /** `level` is the highest cluster version that all initial members support. */
   | { readonly kind: 'create'; readonly members: readonly string[]; readonly level: number }
-  /** Hand the record to these; `reason`: what else is awaited. */
+  /** Send the record to the members in `to`. `reason` says what else bootstrap is waiting for. */
   | { readonly kind: 'pledge'; readonly to: readonly string[]; readonly reason: string }
-  /** All have the record: the phase ends. */
+  /** All members have the record, so the `forming` phase ends. */
   | { readonly kind: 'start'; readonly identity: Identity }
   | { readonly kind: 'join'; readonly clusterId: string; readonly through: string }
-  /** Written down who it will be: asks to be added. */
+  /** The identity is persisted. Request to join. */
   | { readonly kind: 'ask'; readonly identity: Identity }
   | { readonly kind: 'wait'; readonly reason: string }
   | { readonly kind: 'refuse'; readonly reason: string }
 
-/** The next step of a start. `wait`: ask again soon. */
-export const birthStep = (facts: BirthFacts): BirthStep => {
+/** Returns the next bootstrap step. After `wait`, query the other replicas again shortly. */
+export const nextBootstrapStep = (facts: BootstrapInput): BootstrapStep => {
   const { identity, name, initialMembers, answers } = facts
-  if (identity !== null) return known(facts, identity)
+  if (identity !== null) return stepWithIdentity(facts, identity)
   if (initialMembers.length > 0 && !initialMembers.includes(name))
     return refuse(`--initial-members does not name this replica ("${name}")`)
   const clusters = [...answers].flatMap(([who, a]) => (a.kind === 'member' ? [{ who, id: a.clusterId }] : []))
@@ -115,35 +122,40 @@ export const birthStep = (facts: BirthFacts): BirthStep => {
     return wait(
       `${wrongKey.join(', ')}: another network key. The same --network-key-file is needed everywhere`,
     )
-  const disbelieved = [...answers].flatMap(([who, a]) =>
+  const certificateErrors = [...answers].flatMap(([who, a]) =>
     a.kind === 'certificate' ? [`"${who}": ${a.reason}`] : [],
   )
-  if (disbelieved.length > 0) return wait(disbelieved.join('; '))
+  if (certificateErrors.length > 0) return wait(certificateErrors.join('; '))
   if (facts.joinOnly) return wait('no member of a cluster answers yet')
   return create(facts)
 }
 
-const create = ({ name, initialMembers, level: own, answers }: BirthFacts): BirthStep => {
+const create = ({ name, initialMembers, level: own, answers }: BootstrapInput): BootstrapStep => {
   const others = initialMembers.filter((n) => n !== name)
   const silent = others.filter((n) => (answers.get(n)?.kind ?? 'silent') === 'silent')
   if (silent.length > 0)
     return wait(`a new cluster needs every initial member; no answer from ${silent.join(', ')}`)
-  const fault = others.map((n) => disagreement(n, initialMembers, answers.get(n))).find((f) => f !== null)
-  if (fault !== undefined) return wait(fault)
+  const mismatch = others.map((n) => disagreement(n, initialMembers, answers.get(n))).find((f) => f !== null)
+  if (mismatch !== undefined) return wait(mismatch)
   const lowest = [...initialMembers, name].sort()[0]!
-  // Also when others have a record already that this replica wrote and lost: nobody has started with that
-  // one.
+  // The lowest name creates even if others hold a record that it wrote and lost, because no member has
+  // started with that record.
   if (lowest !== name) return wait(`"${lowest}" will create the cluster`)
   const members = initialMembers.length === 0 ? [name] : [...initialMembers].sort()
   const level = Math.min(own, ...others.map((n) => levelOf(answers.get(n))))
   return { kind: 'create', members, level }
 }
 
-/** The first version did not say. */
-const levelOf = (a: Answer | undefined): number => (a?.kind === 'empty' ? (a.level ?? 1) : 1)
+/**
+ * Returns the highest cluster version that a replica supports. The first release reports none, which means 1.
+ */
+const levelOf = (a: ProbeResult | undefined): number => (a?.kind === 'empty' ? (a.level ?? 1) : 1)
 
-/** Two lists could make two clusters. */
-const disagreement = (who: string, mine: readonly string[], a: Answer | undefined): string | null => {
+/**
+ * Returns an error if a replica has an unexpected name or member list, or null. Different lists could create
+ * two clusters.
+ */
+const disagreement = (who: string, mine: readonly string[], a: ProbeResult | undefined): string | null => {
   if (a === undefined || (a.kind !== 'empty' && a.kind !== 'forming')) return null
   if (a.name !== undefined && a.name !== who)
     return `at the address of "${who}" answers "${a.name}": correct --initial-members or --name`
@@ -156,7 +168,7 @@ const disagreement = (who: string, mine: readonly string[], a: Answer | undefine
   )
 }
 
-const known = (facts: BirthFacts, identity: Identity): BirthStep => {
+const stepWithIdentity = (facts: BootstrapInput, identity: Identity): BootstrapStep => {
   const { name, answers } = facts
   if (identity.name !== name)
     return refuse(
@@ -190,25 +202,31 @@ const known = (facts: BirthFacts, identity: Identity): BirthStep => {
   })
   if (lacking.length === 0) return start(identity)
   const to = lacking.filter((n) => ['empty', 'forming'].includes(answers.get(n)?.kind ?? ''))
-  const away = lacking.filter((n) => !to.includes(n))
-  const reason = `every initial member needs the record of the new cluster; no answer from ${away.join(', ')}`
-  return { kind: 'pledge', to, reason: away.length === 0 ? '' : reason }
+  const unreachable = lacking.filter((n) => !to.includes(n))
+  const reason = `every initial member needs the record of the new cluster; no answer from ${unreachable.join(', ')}`
+  return { kind: 'pledge', to, reason: unreachable.length === 0 ? '' : reason }
 }
 
-const start = ({ phase, ...identity }: Identity): BirthStep => ({ kind: 'start', identity })
+const start = ({ phase, ...identity }: Identity): BootstrapStep => ({ kind: 'start', identity })
 
-/** Who hands out the record: the lowest name. */
+/** Returns the name of the member that distributes the record, which is the lowest. */
 const creatorOf = (identity: Pick<Identity, 'initialMembers'>): string =>
   identity.initialMembers.map((m) => m.name).sort()[0] ?? ''
 
-/** The record of a cluster that is being formed, on its way to an initial member. */
-export type Pledge = Pick<Identity, 'clusterId' | 'initialMembers' | 'birth'> & {
-  /** Of the new cluster; the first version did not say. */
+/** The record of a cluster that is being formed, as sent to an initial member. */
+export type ClusterProposal = Pick<Identity, 'clusterId' | 'initialMembers' | 'birth'> & {
+  /** Version of the new cluster. Absent from the first release, which means 1. */
   readonly level?: number
 }
 
-/** What an initial member does with a record it is handed: its identity from now on, or why not. */
-export const takePledge = (facts: Omit<BirthFacts, 'answers' | 'level'>, p: Pledge): Identity | string => {
+/**
+ * Handles a received cluster record. Returns this member's new identity, or the reason for rejecting the
+ * record.
+ */
+export const acceptClusterProposal = (
+  facts: Omit<BootstrapInput, 'answers' | 'level'>,
+  p: ClusterProposal,
+): Identity | string => {
   const { identity, name, initialMembers, joinOnly } = facts
   const me = p.initialMembers.find((m) => m.name === name)
   if (me === undefined)
@@ -216,7 +234,7 @@ export const takePledge = (facts: Omit<BirthFacts, 'answers' | 'level'>, p: Pled
   if (identity !== null && identity.clusterId === p.clusterId) return identity
   if (identity !== null && identity.phase !== 'forming')
     return `"${name}" belongs to cluster ${identity.clusterId} already`
-  // Its creator may have lost its disk before anybody started, and begun again. Nobody else may.
+  // Only the same creator may replace a record, because it may have lost its disk before any member started.
   if (identity !== null && creatorOf(identity) !== creatorOf(p))
     return `"${name}" has the record of another new cluster, made by "${creatorOf(identity)}": all replicas have to name the same --initial-members`
   if (joinOnly) return `"${name}" was started with --join: it forms no new cluster`
@@ -235,13 +253,16 @@ export const takePledge = (facts: Omit<BirthFacts, 'answers' | 'level'>, p: Pled
   }
 }
 
-/** The members of a new cluster: the first names vote, as many as are odd; the others learn. */
-export const namedMembers = (
+/**
+ * Assigns IDs to the initial members. The largest allowed odd number of them become voters, in name order.
+ * The rest become learners.
+ */
+export const assignInitialMembers = (
   names: readonly string[],
   addressOf: (name: string) => string | undefined,
   idOf: () => number,
-): Named[] => {
-  const voters = oddUpTo(Math.min(names.length, MOST_VOTERS))
+): InitialMember[] => {
+  const voters = oddUpTo(Math.min(names.length, MAX_VOTERS))
   return [...names].sort().map((name, i) => {
     const address = addressOf(name)
     return {
@@ -253,20 +274,23 @@ export const namedMembers = (
   })
 }
 
-/** Two words of randomness -> a member ID: 1 to 2^52 - 1. */
+/** Builds a member ID in [1, 2^52 - 1] from two random 32-bit words. */
 export const memberIdOf = (high: number, low: number): number => {
   const id = ((high >>> 0) % 2 ** 20) * 2 ** 32 + (low >>> 0)
   return id === 0 ? 1 : id
 }
 
-/** The folder belongs to a cluster whose rules this program does not know. */
+/** The data directory belongs to a cluster version that this program does not support. */
 export class IdentityTooNew extends Error {
   override readonly name = 'IdentityTooNew'
 }
 
 export const encodeIdentity = (identity: Identity): Uint8Array => Buffer.from(JSON.stringify(identity))
 
-/** `level`: the highest that this program supports. */
+/**
+ * Decodes an identity. Throws IdentityTooNew if its version is above `level`, the highest that this program
+ * supports.
+ */
 export const decodeIdentity = (bytes: Uint8Array, level: number): Identity => {
   const identity = JSON.parse(Buffer.from(bytes).toString()) as Identity
   if (!(identity.version >= 1 && identity.version <= level))
@@ -277,5 +301,5 @@ export const decodeIdentity = (bytes: Uint8Array, level: number): Identity => {
   return identity
 }
 
-const refuse = (reason: string): BirthStep => ({ kind: 'refuse', reason })
-const wait = (reason: string): BirthStep => ({ kind: 'wait', reason })
+const refuse = (reason: string): BootstrapStep => ({ kind: 'refuse', reason })
+const wait = (reason: string): BootstrapStep => ({ kind: 'wait', reason })

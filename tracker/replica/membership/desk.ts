@@ -1,90 +1,92 @@
-// Where changes of members are asked for: by the control API, by newcomers and leavers, and by the leader
-// itself. Takes one step at a time, has it agreed on, and says what came of it. Refuses: two changes at once,
-// and to do anything on a replica that does not lead but name the one that does.
+// The membership controller. Handles membership requests from the control API and from joining and leaving
+// replicas, and runs the leader's automatic changes. It proposes one change at a time and reports the result.
+// On a follower it only redirects to the leader.
 
 import type { ConfChange } from '@skep/raft'
 import type { Outcome } from '../batches/proposals.ts'
 import type { Identity } from './birth.ts'
-import { decodeQuestion, encodeSaid, type Question, type Said } from './birth-words.ts'
+import {
+  decodeMembershipQuery,
+  encodeMembershipResponse,
+  type MembershipQuery,
+  type MembershipResponse,
+} from './birth-words.ts'
 import { nameOf } from './directory.ts'
-import { tooOld } from './level.ts'
-import { tend } from './plan.ts'
-import { decide, notLeading, type Request } from './requests.ts'
+import { tooOldMessage } from './level.ts'
+import { planMembershipChange } from './plan.ts'
+import { decide, type MembershipRequest, notLeading } from './requests.ts'
 import type { Step, View } from './view.ts'
 
-/** Between two looks at what there is to do, milliseconds. */
-const TEND_MS = 1000
+/** Interval between checks for automatic changes. */
+const RECONCILE_INTERVAL_MS = 1000
 
-export type DeskOptions = {
+export type MembershipControllerOptions = {
   readonly identity: Identity
   readonly view: () => View
-  /** The cluster's, as far as this member has applied the log. */
+  /** Returns the cluster version as applied on this member. */
   readonly level: () => number
-  /** `Member.proposeConfChange`. */
+  /** Proposes a configuration change (`Member.proposeConfChange`). */
   readonly propose: (change: ConfChange) => Promise<Outcome>
-  /** `Member.transfer`: '' when it is done, else why not. */
+  /** Transfers leadership (`Member.transfer`). Resolves with '' on success, otherwise with the reason. */
   readonly transfer: (to: number) => Promise<string>
-  /** A change that came into force, for the timeline. */
+  /** Records a committed change in the event log. */
   readonly changed: (sentence: string) => void
 }
 
-export type Reply = {
+export type MembershipReply = {
   readonly ok: boolean
   readonly sentence: string
-  /** The same request may be fine soon; at `leader`, if that is another one. */
+  /** True if a retry may succeed, possibly on another leader. */
   readonly again: boolean
-  /** Asking again changes nothing. */
+  /** True if a retry can never succeed. */
   readonly final: boolean
 }
 
-export class MembershipDesk {
-  private readonly o: DeskOptions
+export class MembershipController {
+  private readonly o: MembershipControllerOptions
   private busy = false
   private dueMs = Number.NEGATIVE_INFINITY
-  /** What is awaited before the next step that nobody has to ask for; '': nothing. For status. */
+  /** What the next automatic change is waiting for, or '' if nothing. Shown in the status. */
   waits = ''
 
-  constructor(options: DeskOptions) {
+  constructor(options: MembershipControllerOptions) {
     this.o = options
   }
 
-  /** A request of an admin. Resolves when its fate is known; the sentence is for people. */
-  async request(request: Request): Promise<Reply> {
+  /** Handles an administrator's request. Resolves with the outcome and a human-readable message. */
+  async request(request: MembershipRequest): Promise<MembershipReply> {
     const view = this.o.view()
     if (!view.leads) return reply(false, notLeading(view), true)
     if (this.busy) return reply(false, 'members are being changed already: ask again in a moment', true)
-    return await this.take(decide(view, request), request.kind === 'transfer')
+    return await this.execute(decide(view, request), request.kind === 'transfer')
   }
 
-  /** A change is on its way. */
+  /** True while a change is in progress. */
   get changing(): boolean {
     return this.busy
   }
 
-  /** When `turn` has something to do, milliseconds. */
+  /** Time at which `turn` next has work. */
   get due(): number {
     return this.busy ? Number.POSITIVE_INFINITY : this.dueMs
   }
 
-  /**
-   * What is due without being asked for: at most one step. Resolves when that is through; callers need not
-   * wait.
-   */
+  /** Runs at most one automatic step, if one is due. Callers need not await it. */
   async turn(nowMs: number): Promise<void> {
     if (this.busy || nowMs < this.dueMs) return
-    this.dueMs = nowMs + TEND_MS
-    const step = tend(this.o.view())
+    this.dueMs = nowMs + RECONCILE_INTERVAL_MS
+    const step = planMembershipChange(this.o.view())
     this.waits = step?.kind === 'wait' ? step.sentence : ''
-    if (step?.kind === 'change' || step?.kind === 'transfer') await this.take(step, false)
+    if (step?.kind === 'change' || step?.kind === 'transfer') await this.execute(step, false)
   }
 
-  private async take(step: Step, transferAsked: boolean): Promise<Reply> {
+  private async execute(step: Step, transferRequested: boolean): Promise<MembershipReply> {
     if (step.kind === 'done') return reply(true, step.sentence)
     if (step.kind === 'wait') return reply(false, step.sentence, true)
     if (step.kind === 'refused') return { ...reply(false, step.sentence), final: step.final === true }
     this.busy = true
     try {
-      if (step.kind === 'transfer') return await this.move(step, transferAsked)
+      if (step.kind === 'transfer') return await this.transferLeadership(step, transferRequested)
       const outcome = await this.o.propose(step.change)
       if (outcome === 'refused')
         return reply(false, 'another change of members was under way: ask again', true)
@@ -102,48 +104,51 @@ export class MembershipDesk {
     }
   }
 
-  private async move(step: Extract<Step, { kind: 'transfer' }>, asked: boolean): Promise<Reply> {
-    const fault = await this.o.transfer(step.to)
-    if (fault !== '') return reply(false, fault, true)
+  private async transferLeadership(
+    step: Extract<Step, { kind: 'transfer' }>,
+    requested: boolean,
+  ): Promise<MembershipReply> {
+    const error = await this.o.transfer(step.to)
+    if (error !== '') return reply(false, error, true)
     const to = nameOf(this.o.view().directory, step.to)
-    return asked
+    return requested
       ? reply(true, `${to} leads now`)
       : reply(false, `${step.sentence}: done, so ask ${to} again`, true)
   }
 
-  /** For `Receiver.question`: what newcomers and leavers ask a member. */
+  /** Handles a request from a joining or leaving replica, for `Receiver.question`. */
   async answer(bytes: Uint8Array): Promise<Uint8Array> {
-    const question = decodeQuestion(bytes)
-    return encodeSaid(
-      question === null
+    const query = decodeMembershipQuery(bytes)
+    return encodeMembershipResponse(
+      query === null
         ? { is: 'refused', sentence: 'a question of another version', final: true }
-        : await this.reply(question),
+        : await this.reply(query),
     )
   }
 
-  private async reply(question: Question): Promise<Said> {
+  private async reply(query: MembershipQuery): Promise<MembershipResponse> {
     const { clusterId, memberId: id, name, birth } = this.o.identity
-    if (question.ask === 'who' || question.ask === 'pledge') return { is: 'member', name, clusterId, id }
-    if (question.clusterId !== clusterId)
+    if (query.ask === 'who' || query.ask === 'pledge') return { is: 'member', name, clusterId, id }
+    if (query.clusterId !== clusterId)
       return { is: 'refused', sentence: `"${name}" belongs to cluster ${clusterId}`, final: true }
     const { members } = this.o.view().directory
-    if (question.ask === 'record') return { is: 'record', clusterId, birth, members }
-    const { ask, level: its = 1 } = question as { ask: string; level?: number }
-    if (ask === 'join' && its < this.o.level())
+    if (query.ask === 'record') return { is: 'record', clusterId, birth, members }
+    const { ask, level: supported = 1 } = query as { ask: string; level?: number }
+    if (ask === 'join' && supported < this.o.level())
       return {
         is: 'refused',
-        sentence: tooOld(this.o.level(), (question as { name: string }).name, its),
+        sentence: tooOldMessage(this.o.level(), (query as { name: string }).name, supported),
         final: true,
       }
-    const request: Request =
-      question.ask === 'join' ? { kind: 'add', ...question } : { kind: 'remove', who: String(question.id) }
-    if (question.ask === 'leave' && !members.some((m) => m.id === question.id))
+    const request: MembershipRequest =
+      query.ask === 'join' ? { kind: 'add', ...query } : { kind: 'remove', who: String(query.id) }
+    if (query.ask === 'leave' && !members.some((m) => m.id === query.id))
       return { is: 'done', sentence: 'no member any more', members }
     const done = await this.request(request)
     const view = this.o.view()
-    const still = view.directory.members.some((m) => m.id === question.id)
-    // Whoever leaves may go only when a joint change is over: until then its vote may be needed.
-    if (done.ok && question.ask === 'leave' && still) return { is: 'later', sentence: done.sentence }
+    const stillMember = view.directory.members.some((m) => m.id === query.id)
+    // A leaving member must stay until the joint configuration ends, because its vote may be needed.
+    if (done.ok && query.ask === 'leave' && stillMember) return { is: 'later', sentence: done.sentence }
     if (done.ok) return { is: 'done', sentence: done.sentence, members: view.directory.members }
     if (!done.again) return { is: 'refused', sentence: done.sentence, final: done.final }
     const leader = view.directory.members.find((m) => m.id === view.leader)
@@ -153,4 +158,9 @@ export class MembershipDesk {
   }
 }
 
-const reply = (ok: boolean, sentence: string, again = false): Reply => ({ ok, sentence, again, final: false })
+const reply = (ok: boolean, sentence: string, again = false): MembershipReply => ({
+  ok,
+  sentence,
+  again,
+  final: false,
+})

@@ -1,70 +1,70 @@
-// Who is who: name and address of every member and the names of those that were removed, replicated with the
-// log. Each configuration change carries in its context what the directory needs; a snapshot carries the
-// whole (members-machine.ts). Refuses: to say who votes; that is Raft's own record, and the directory follows
-// it.
+// The replicated member directory: the name and address of every member, and the names of removed ones.
+// Configuration changes carry updates in their context, and snapshots carry the whole directory (see
+// members-machine.ts). Raft's ConfState remains the source of truth for membership and voting.
 
 import type { ConfState, Entry } from '@skep/raft'
 import { confChangeOf } from '@skep/raft/message.ts'
-import type { Refusal } from '../transport/frame-body.ts'
+import type { Rejection } from '../transport/frame-body.ts'
 import type { Address, Peer } from '../transport/transport.ts'
 
 export type Member = {
   readonly id: number
   readonly name: string
-  /** `host:port` of its replica port; '' when it has none (a replica that has always been alone). */
+  /** `host:port` of the replica port, or '' for a standalone replica. */
   readonly address: string
-  /** Wanted as a learner: never promoted by itself. */
+  /** True for a permanent learner, which is never promoted automatically. */
   readonly learner?: boolean
-  /** By which people call it, where that is not the number of its name (numbers.ts). */
+  /** The member number shown to users, if it differs from the one derived from the name (see numbers.ts). */
   readonly number?: number
 }
 
-/** A member that was removed. Its ID is never used again. */
+/** A removed member. Its ID is never reused. */
 export type Removed = {
   readonly id: number
   readonly name: string
-  /** Index of the entry that removed it; 0: not known. */
+  /** Index of the entry that removed it, or 0 if unknown. */
   readonly index: number
 }
 
 export type Directory = {
-  /** By ID. */
+  /** Sorted by ID. */
   readonly members: readonly Member[]
   /** Oldest first. */
   readonly removed: readonly Removed[]
 }
 
-/** Removed members remembered: they are told so when they come back. Older ones are just unknown. */
+/**
+ * Maximum number of removed members to remember. They are told of their removal if they reconnect; older ones
+ * are treated as unknown.
+ */
 const MAX_REMOVED = 256
-/** Members at once, learners included. */
+/** Maximum number of members, including learners. */
 export const MAX_MEMBERS = 32
 
-export const NOBODY: Directory = { members: [], removed: [] }
+export const EMPTY_DIRECTORY: Directory = { members: [], removed: [] }
 
 export const directoryOf = (members: readonly Member[]): Directory => ({
   members: byId(members),
   removed: [],
 })
 
-/** Voters, learners, and who is on the way out of a joint configuration. */
+/** Returns the IDs of all members, including the outgoing ones of a joint configuration. */
 export const idsOf = (c: ConfState): number[] => [
   ...new Set([...c.voters, ...c.learners, ...c.votersOutgoing, ...c.learnersNext]),
 ]
 
-/**
- * The context of a configuration change: what is to be known of members that come or whose record changes.
- */
+/** Encodes the context of a configuration change: the records of new or updated members. */
 export const encodeContext = (members: readonly Member[]): Uint8Array =>
   new TextEncoder().encode(JSON.stringify({ version: 1, members }))
 
-/** Members named by a context; none when it has none (say, the entry that leaves a joint configuration). */
+/** Decodes the member records in a context. An empty context, as in a leave-joint entry, has none. */
 const decodeContext = (context: Uint8Array): readonly Member[] => {
   if (context.length === 0) return []
   try {
     const value = JSON.parse(new TextDecoder().decode(context)) as { members?: unknown }
     return Array.isArray(value.members) ? value.members.flatMap(memberOf) : []
   } catch {
-    // Committed is committed: every member must come to the same end, so none may stop here.
+    // The entry is committed and every member must apply it the same way, so do not throw.
     return []
   }
 }
@@ -77,16 +77,15 @@ const memberOf = (value: unknown): Member[] => {
 }
 
 /**
- * The directory after a configuration took effect: of an applied entry, or of a restored snapshot (null). Who
- * is no member any more is among the removed. Deterministic: every member computes the same from the same
- * log.
+ * Returns the directory after a configuration change. `entry` is null for a restored snapshot. Members
+ * missing from `confState` move to `removed`. The result is deterministic.
  */
 export const configured = (before: Directory, confState: ConfState, entry: Entry | null): Directory => {
   const change = entry === null ? null : confChangeOf(entry)
-  const said = new Map(decodeContext(change?.context ?? new Uint8Array()).map((m) => [m.id, m]))
+  const updated = new Map(decodeContext(change?.context ?? new Uint8Array()).map((m) => [m.id, m]))
   const known = new Map(before.members.map((m) => [m.id, m]))
   const ids = new Set(idsOf(confState))
-  const members = [...ids].map((id) => said.get(id) ?? known.get(id) ?? { id, name: '', address: '' })
+  const members = [...ids].map((id) => updated.get(id) ?? known.get(id) ?? { id, name: '', address: '' })
   const gone = before.members.filter((m) => !ids.has(m.id))
   const removed = [...before.removed, ...gone.map(({ id, name }) => ({ id, name, index: entry?.index ?? 0 }))]
   return { members: byId(members), removed: removed.slice(-MAX_REMOVED) }
@@ -94,7 +93,10 @@ export const configured = (before: Directory, confState: ConfState, entry: Entry
 
 const byId = (members: readonly Member[]): Member[] => [...members].sort((a, b) => a.id - b.id)
 
-/** `r1`; `r1 (member 17)` where two have the name; `member 17` for one without. */
+/**
+ * Returns a member's display name: `r1`, or `r1 (member 17)` if the name is ambiguous, or `member 17` if it
+ * has none.
+ */
 export const nameOf = (directory: Directory, id: number): string => {
   const name = [...directory.members, ...directory.removed].find((m) => m.id === id)?.name ?? ''
   if (name === '') return `member ${id}`
@@ -102,7 +104,7 @@ export const nameOf = (directory: Directory, id: number): string => {
   return same > 1 ? `${name} (member ${id})` : name
 }
 
-/** `host:port`, `[v6]:port`; null when it is neither. */
+/** Parses `host:port` or `[v6]:port`. Returns null if the text is neither. */
 export const addressOf = (text: string): Address | null => {
   const found = /^(?:\[([0-9a-fA-F:.]+)\]|([^:[\]\s]+)):(\d{1,5})$/.exec(text)
   const port = Number(found?.[3])
@@ -110,41 +112,41 @@ export const addressOf = (text: string): Address | null => {
   return { host: (found[1] ?? found[2])!, port }
 }
 
-/** Whom a replica dials: every other member with an address. For `ClusterTransport.setPeers`. */
+/** Returns all other members that have an address, for `ClusterTransport.setPeers`. */
 export const peersOf = (directory: Directory, self: number): Peer[] =>
   directory.members.flatMap(({ id, name, address }) => {
     const at = addressOf(address)
     return id === self || at === null ? [] : [{ id, name, address: at }]
   })
 
-export type Standing = 'voter' | 'learner' | 'removed' | 'unknown'
+export type MemberRole = 'voter' | 'learner' | 'removed' | 'unknown'
 
-/** What a member is now. A voter of either half of a joint configuration counts as one. */
-export const standingOf = (directory: Directory, confState: ConfState, id: number): Standing => {
+/** Returns a member's role. A voter in either half of a joint configuration counts as a voter. */
+export const memberRoleOf = (directory: Directory, confState: ConfState, id: number): MemberRole => {
   if (confState.voters.includes(id) || confState.votersOutgoing.includes(id)) return 'voter'
   if (confState.learners.includes(id) || confState.learnersNext.includes(id)) return 'learner'
   return directory.removed.some((m) => m.id === id) ? 'removed' : 'unknown'
 }
 
-/** What a removed member tells its admin. */
-export const REMOVED_SENTENCE =
+/** The message that a removed replica shows to its administrator. */
+export const REMOVED_MESSAGE =
   'this replica was removed from its cluster, so it neither votes nor serves. To let it in again, stop it, delete its ' +
   'data directory and start it with --join: it comes back as a new member.'
 
 /**
- * Whether a member that dials may come in; for `Receiver.admit`. `applied` 0: a newcomer knows nobody yet and
- * takes whoever has the network key and the cluster's ID; so does a member that lags, of those who say where
- * to answer them (visitors.ts).
+ * Admission check for `Receiver.admit`. Returns the rejection, or null to accept the connection. A new member
+ * (`applied` 0) accepts every authenticated replica of its cluster. Otherwise an unknown member is accepted
+ * only if it advertises an address (see visitors.ts).
  */
 export const admission = (
   directory: Directory,
   confState: ConfState,
   applied: number,
   hello: { readonly from: number; readonly name: string; readonly address?: string },
-): Refusal | null => {
+): Rejection | null => {
   if (applied === 0) return null
-  const standing = standingOf(directory, confState, hello.from)
-  if (standing === 'voter' || standing === 'learner') return null
+  const role = memberRoleOf(directory, confState, hello.from)
+  if (role === 'voter' || role === 'learner') return null
   const who = `"${hello.name}" (member ${hello.from})`
   const removed = directory.removed.find((m) => m.id === hello.from)
   if (removed !== undefined)
@@ -154,7 +156,8 @@ export const admission = (
         `${who} was removed from this cluster by entry ${removed.index}, and an ID is never used again. To let it in as ` +
         'a new member, stop it, delete its data directory and start it with --join.',
     }
-  // It came while this member was away, and may lead now: who refused it would never hear what it has missed.
+  // It may have joined while this member was down and be the leader now. Rejecting it would keep this member
+  // from catching up.
   if (addressOf(hello.address ?? '') !== null) return null
   return {
     code: 'unknown member',

@@ -1,6 +1,6 @@
-// A few replicas in one thread with the real core, real logs in memory and real state transfer, for tests of
-// how a group changes: no leases, no batches, no losses (cluster.case.ts and tracker/sim/ have those).
-// Refuses: time of its own.
+// Single-threaded test cluster for membership changes, with the real core, in-memory logs, real snapshot
+// transfer and virtual time. It has no leases, batches or message loss; see cluster.case.ts and tracker/sim/
+// for those.
 
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import { Counter, Numbers, testCore } from '../counter.case.ts'
@@ -14,8 +14,8 @@ import { Transfers } from '../transfer/streams.ts'
 import type { StreamOut } from '../transport/transport.ts'
 import { StreamFailed } from '../transport/transport.ts'
 import type { Identity } from './birth.ts'
-import { beginAs, firstDirectory } from './birth-flow.ts'
-import { MembershipDesk } from './desk.ts'
+import { firstDirectory, initLogForIdentity } from './birth-flow.ts'
+import { MembershipController } from './desk.ts'
 import { idsOf } from './directory.ts'
 import { MembersMachine } from './members-machine.ts'
 import type { View } from './view.ts'
@@ -31,7 +31,7 @@ export const identityOf = (id: number, name: string, members: Identity['initialM
   birth: {},
 })
 
-type Made = { machine: MembersMachine; counter: Counter; forgotten: number[] }
+type Machines = { machine: MembersMachine; counter: Counter; forgotten: number[] }
 
 export class Node {
   readonly group: Group
@@ -43,13 +43,13 @@ export class Node {
   readonly machine: MembersMachine
   readonly replica: Replica
   readonly transfers: Transfers
-  readonly desk: MembershipDesk
+  readonly desk: MembershipController
   readonly heard = new Map<number, number>()
   readonly told: string[] = []
   readonly forgotten: number[]
   up = true
 
-  private constructor(group: Group, identity: Identity, disk: MemoryDisk, log: LogStore, machine: Made) {
+  private constructor(group: Group, identity: Identity, disk: MemoryDisk, log: LogStore, machine: Machines) {
     this.group = group
     this.identity = identity
     this.disk = disk
@@ -83,9 +83,9 @@ export class Node {
       proposed: (ok: boolean) => numbers.proposed(ok),
       leading: () => {},
       lost: () => this.transfers.only(null),
-      configured: (...given: Parameters<MembersMachine['configured']>) => {
-        this.machine.configured(...given)
-        this.transfers.only(new Set(idsOf(given[0])))
+      configured: (...args: Parameters<MembersMachine['configured']>) => {
+        this.machine.configured(...args)
+        this.transfers.only(new Set(idsOf(args[0])))
       },
     }
     this.replica = new Replica(
@@ -101,7 +101,7 @@ export class Node {
       },
       group.nowMs,
     )
-    this.desk = new MembershipDesk({
+    this.desk = new MembershipController({
       identity,
       view: () => this.view(),
       level: () => 1,
@@ -113,7 +113,7 @@ export class Node {
 
   static async start(group: Group, identity: Identity, disk: MemoryDisk): Promise<Node> {
     const log = await openLog(disk, OPTIONS)
-    await beginAs(log, identity)
+    await initLogForIdentity(log, identity)
     const counter = new Counter()
     const forgotten: number[] = []
     const machine = new MembersMachine(counter, firstDirectory(identity), (id) => void forgotten.push(id))
@@ -178,9 +178,9 @@ export class Group {
   nowMs = 0
   maxVoters = 5
   snapshotLogBytes = 1024 * 1024
-  /** As in View: learners vote, and numbers are evened out, without being asked for. */
+  /** As in View: promote and demote members automatically to keep the number of voters odd. */
   promotes = true
-  /** Streams break after so many parts, once each. */
+  /** For each of the next streams, the number of parts after which it breaks. */
   breaks: number[] = []
 
   private constructor(core: Group['core']) {
@@ -217,7 +217,9 @@ export class Group {
       .sort((a, b) => b.replica.status.term - a.replica.status.term)[0]
   }
 
-  /** Somebody stands until somebody leads: the core's own timeouts are all alike here. */
+  /**
+   * Makes nodes campaign in turn until one is elected, because their election timeouts are identical here.
+   */
   async elect(): Promise<void> {
     for (let i = 0; i < 20 && this.leader === undefined; i++) {
       const { living } = this
@@ -227,7 +229,7 @@ export class Group {
     if (this.leader === undefined) throw new Error('nobody came to lead')
   }
 
-  /** Ticks until it is so. */
+  /** Ticks until the condition is true. Returns false if it is still false after `ticks`. */
   async until(what: () => boolean, ticks = 400): Promise<boolean> {
     for (let i = 0; i < ticks; i++) {
       if (what()) return true
@@ -254,9 +256,9 @@ export class Group {
     const breaksAt = this.breaks.shift() ?? Number.POSITIVE_INFINITY
     let parts = 0
     const gone = (): StreamFailed => new StreamFailed('no connection for bulk')
-    const there = (): boolean =>
+    const isConnected = (): boolean =>
       node?.up === true && this.nodes.get(to) === node && this.nodes.get(from)?.up === true
-    const sink = there() ? node!.transfers.stream({ group: 0, from, head, totalBytes }) : null
+    const sink = isConnected() ? node!.transfers.stream({ group: 0, from, head, totalBytes }) : null
     const usable = sink !== null && !('sentence' in sink) ? sink : null
     const first =
       usable !== null
@@ -266,14 +268,14 @@ export class Group {
     return {
       first,
       async write(part) {
-        if (!there() || ++parts > breaksAt) {
+        if (!isConnected() || ++parts > breaksAt) {
           usable?.broken('the way broke')
           throw gone()
         }
         await usable!.write(Uint8Array.from(part))
       },
       async end() {
-        if (!there()) throw gone()
+        if (!isConnected()) throw gone()
         await usable!.end()
       },
       abort: () => usable?.broken('given up'),

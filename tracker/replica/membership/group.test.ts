@@ -1,11 +1,11 @@
-// How a group changes, with the real core: newcomers get the whole state, votes move by odd numbers, lost
-// members are swapped, removed ones stay out, and everybody's directory says the same.
+// Tests membership changes with the real core: state transfer to new members, odd voter counts, replacement
+// of lost members, removal, and directory consistency.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ConfState } from '@skep/raft'
-import { decodeSaid, encodeSaid } from './birth-words.ts'
-import { admission, nameOf, peersOf, standingOf } from './directory.ts'
+import { decodeMembershipResponse, encodeMembershipResponse } from './birth-words.ts'
+import { admission, memberRoleOf, nameOf, peersOf } from './directory.ts'
 import { Group, identityOf, type Node } from './group.case.ts'
 import { leaveGroup } from './leave.ts'
 
@@ -14,7 +14,7 @@ const R0 = { name: 'r0', id: 1, address: 'r0:1' }
 const add = (g: Group, id: number, name: string): Promise<{ ok: boolean; sentence: string }> =>
   g.leader!.desk.request({ kind: 'add', id, name, address: `${name}:1` })
 
-const newcomer = async (g: Group, id: number, name: string): Promise<Node> => {
+const addMember = async (g: Group, id: number, name: string): Promise<Node> => {
   const node = await g.start({ ...identityOf(id, name, []), known: g.leader!.machine.directory.members })
   const reply = add(g, id, name)
   await g.until(() => node.replica.applied > 0)
@@ -28,8 +28,8 @@ const write = async (g: Group, ...numbers: number[]): Promise<void> => {
   assert.ok(await g.until(() => leader.numbers.queue.length === 0))
 }
 
-/** Everybody alive has applied the same, and knows the same of everybody. */
-const agree = async (g: Group): Promise<void> => {
+/** Asserts that all live nodes converge on the same state, directory and voters. */
+const assertConverged = async (g: Group): Promise<void> => {
   const same = (): boolean => {
     const leader = g.leader
     return leader !== undefined && g.living.every((n) => n.replica.applied === leader.replica.applied)
@@ -54,17 +54,17 @@ const three = async (): Promise<Group> => {
   await g.start(identityOf(1, 'r0', [R0]))
   await g.elect()
   await write(g, 1, 10, 100)
-  await newcomer(g, 2, 'r1')
-  await newcomer(g, 3, 'r2')
+  await addMember(g, 2, 'r1')
+  await addMember(g, 3, 'r2')
   const whole = ({ voters, votersOutgoing }: ConfState): boolean =>
     voters.length === 3 && votersOutgoing.length === 0
   assert.ok(await g.until(() => whole(g.leader!.replica.confState)))
   return g
 }
 
-test('one becomes three: the newcomers are sent the state, and both vote at once', async () => {
+test('growing from one to three members sends the state and promotes both learners together', async () => {
   const g = await three()
-  await agree(g)
+  await assertConverged(g)
   assert.equal(voters(g), 'r0 r1 r2')
   assert.equal(g.nodes.get(3)!.counter.sum, 111)
   assert.deepEqual(g.leader!.told, [
@@ -78,23 +78,23 @@ test('one becomes three: the newcomers are sent the state, and both vote at once
     ['r0 r0', 'r2 r2'],
   )
   await write(g, 1000)
-  await agree(g)
+  await assertConverged(g)
   assert.equal(g.nodes.get(2)!.counter.sum, 1111)
 })
 
-test('a stream that breaks after every part still brings the state', async () => {
+test('a snapshot transfer completes despite repeatedly broken streams', async () => {
   const g = await Group.create()
   await g.start(identityOf(1, 'r0', [R0]))
   await g.elect()
   await write(g, ...Array.from({ length: 40 }, (_, i) => i))
   g.breaks = [0, 1, 0]
-  await newcomer(g, 2, 'r1')
-  await agree(g)
+  await addMember(g, 2, 'r1')
+  await assertConverged(g)
   assert.equal(g.breaks.length, 0)
   assert.equal(g.nodes.get(2)!.counter.sum, 780)
 })
 
-test('who is far behind a compacted log is sent the state again, and work goes on meanwhile', async () => {
+test('a member behind the compacted log gets a snapshot while writes continue', async () => {
   const g = await three()
   g.snapshotLogBytes = 2000
   for (const id of [1, 2, 3]) await g.restart(id)
@@ -106,22 +106,22 @@ test('who is far behind a compacted log is sent the state again, and work goes o
   const back = await g.restart(away)
   const installed = back.replica.applied
   await write(g, 5)
-  await agree(g)
+  await assertConverged(g)
   assert.ok(back.log.snapshot!.index > installed)
   assert.equal(back.transfers.receiver.received, 1)
   assert.equal(back.counter.sum, 111 + 300 + 5)
 })
 
-test('a newcomer under a lost voter’s name takes its vote in one change; the old one stays out', async () => {
+test("a new member with a lost voter's name replaces it in one change, and the old ID is rejected", async () => {
   const g = await three()
   const lost = [2, 3].find((id) => id !== g.leader!.id)!
   const name = g.nodes.get(lost)!.identity.name
   g.kill(lost)
   await write(g, 7)
   await g.until(() => false, 15)
-  await newcomer(g, 9, name)
+  await addMember(g, 9, name)
   assert.ok(await g.until(() => !g.leader!.machine.directory.members.some((m) => m.id === lost)))
-  await agree(g)
+  await assertConverged(g)
   assert.equal(voters(g), 'r0 r1 r2')
   for (const n of g.living) {
     const { directory } = n.machine
@@ -130,7 +130,10 @@ test('a newcomer under a lost voter’s name takes its vote in one change; the o
       directory.removed.map((m) => [m.id, m.name]),
       [[lost, name]],
     )
-    assert.deepEqual([n.forgotten.includes(lost), standingOf(directory, confState, lost)], [true, 'removed'])
+    assert.deepEqual(
+      [n.forgotten.includes(lost), memberRoleOf(directory, confState, lost)],
+      [true, 'removed'],
+    )
     const refusal = admission(directory, confState, applied, { from: lost, name })
     assert.equal(refusal?.code, 'removed member')
     assert.match(refusal!.sentence, /delete its data directory and start it with --join/)
@@ -142,7 +145,7 @@ test('a newcomer under a lost voter’s name takes its vote in one change; the o
   assert.match(again.sentence, /an ID is never used again/)
 })
 
-test('the directory survives a restart of everybody, from the log and from a snapshot', async () => {
+test('the directory survives a full restart, from the log and from a snapshot', async () => {
   for (const snapshot of [false, true]) {
     const g = await three()
     if (snapshot)
@@ -151,12 +154,12 @@ test('the directory survives a restart of everybody, from the log and from a sna
     for (const id of [1, 2, 3]) await g.restart(id)
     if (snapshot) assert.deepEqual(g.nodes.get(3)!.machine.directory, before)
     await g.elect()
-    await agree(g)
+    await assertConverged(g)
     assert.deepEqual(g.leader!.machine.directory, before)
   }
 })
 
-test('the leader leaves: leadership moves, it is removed, and another steps back to keep the number odd', async () => {
+test('a leaving leader transfers leadership and is removed, and another voter is demoted to keep the count odd', async () => {
   const g = await three()
   const old = g.leader!
   g.promotes = false
@@ -172,10 +175,10 @@ test('the leader leaves: leadership moves, it is removed, and another steps back
     pause: () => new Promise((resolve) => setImmediate(resolve)),
     untilMs: 60_000,
   })
-  let said: string | null = null
-  void left.then((s) => (said = s))
-  assert.ok(await g.until(() => said !== null))
-  assert.equal(said, '')
+  let result: string | null = null
+  void left.then((s) => (result = s))
+  assert.ok(await g.until(() => result !== null))
+  assert.equal(result, '')
   g.kill(old.id)
   await g.elect()
   assert.equal(g.leader!.replica.confState.voters.length, 1)
@@ -187,58 +190,58 @@ test('the leader leaves: leadership moves, it is removed, and another steps back
   await write(g, 3)
 })
 
-test('a follower that leaves is told so only when no vote of it can be needed any more', async () => {
+test('a leaving follower is released only after the joint configuration ends', async () => {
   const g = await three()
   g.promotes = false
   const leader = g.leader!
   const leaver = g.living.find((n) => n !== leader)!
-  const said: string[] = []
+  const result: string[] = []
   const left = leaveGroup({
     identity: leaver.identity,
     view: () => leaver.view(),
     desk: leaver.desk,
     ask: async (_address, question) => {
-      const answer = decodeSaid(await leader.desk.answer(question))!
+      const response = decodeMembershipResponse(await leader.desk.answer(question))!
       const still = leader.machine.directory.members.some((m) => m.id === leaver.id)
-      said.push(`${answer.is}${still ? ' while still a member' : ''}`)
-      return encodeSaid(answer)
+      result.push(`${response.is}${still ? ' while still a member' : ''}`)
+      return encodeMembershipResponse(response)
     },
     now: () => g.nowMs,
     pause: () => new Promise((resolve) => setImmediate(resolve)),
     untilMs: 60_000,
   })
-  let fate: string | null = null
-  void left.then((s) => (fate = s))
-  assert.ok(await g.until(() => fate !== null))
-  assert.equal(fate, '')
-  assert.ok(said.length > 0)
-  assert.ok(!said.includes('done while still a member'), said.join(', '))
+  let outcome: string | null = null
+  void left.then((s) => (outcome = s))
+  assert.ok(await g.until(() => outcome !== null))
+  assert.equal(outcome, '')
+  assert.ok(result.length > 0)
+  assert.ok(!result.includes('done while still a member'), result.join(', '))
 })
 
-test('the last voter hands its vote to a learner in the change that removes it', async () => {
+test('removing the last voter promotes a learner in the same change', async () => {
   const g = await Group.create()
   await g.start(identityOf(1, 'r0', [R0]))
   await g.elect()
   await write(g, 4)
-  const heir = await newcomer(g, 2, 'r1')
-  await agree(g)
+  const successor = await addMember(g, 2, 'r1')
+  await assertConverged(g)
   const reply = g.leader!.desk.request({ kind: 'remove', who: 'r0' })
-  assert.ok(await g.until(() => heir.replica.leads))
+  assert.ok(await g.until(() => successor.replica.leads))
   assert.match((await reply).sentence, /r0 is removed, and r1 votes in its place/)
-  // Who ends the joint configuration is who stays: nobody else need know that it was ended.
-  assert.deepEqual(heir.replica.confState.votersOutgoing, [1])
-  assert.ok(await g.until(() => heir.replica.confState.votersOutgoing.length === 0))
-  assert.ok(heir.replica.leads)
+  // The remaining member leaves the joint configuration, so no other member needs to learn that it ended.
+  assert.deepEqual(successor.replica.confState.votersOutgoing, [1])
+  assert.ok(await g.until(() => successor.replica.confState.votersOutgoing.length === 0))
+  assert.ok(successor.replica.leads)
   g.kill(1)
   await write(g, 6)
-  assert.equal(heir.counter.sum, 10)
+  assert.equal(successor.counter.sum, 10)
   assert.deepEqual(
-    heir.machine.directory.members.map((m) => m.name),
+    successor.machine.directory.members.map((m) => m.name),
     ['r1'],
   )
 })
 
-test('two requests at once: one is done, the other is told to come again', async () => {
+test('of two concurrent requests, one succeeds and the other is told to retry', async () => {
   const g = await three()
   g.promotes = false
   const [one, two] = [add(g, 11, 'r7'), add(g, 12, 'r8')]
@@ -246,6 +249,6 @@ test('two requests at once: one is done, the other is told to come again', async
   assert.deepEqual([(await one).ok, (await two).ok], [true, false])
   assert.match((await two).sentence, /being changed already/)
   const follower = g.living.find((n) => !n.replica.leads)!
-  const sentence = (await follower.desk.request({ kind: 'remove', who: 'r7' })).sentence
-  assert.match(sentence, /this replica does not lead: ask r\d through its own control API/)
+  const message = (await follower.desk.request({ kind: 'remove', who: 'r7' })).sentence
+  assert.match(message, /this replica does not lead: ask r\d through its own control API/)
 })

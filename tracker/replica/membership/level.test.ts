@@ -1,9 +1,9 @@
-// When the level is raised, and what is said while it is not.
+// Tests when the cluster version is raised, and the reasons reported while it is not.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Peers } from '../peers.ts'
-import { admitLevel, type Readiness, raiseOf } from './level.ts'
+import { admitClusterVersion, nextVersionUpgrade, type Readiness } from './level.ts'
 
 const DIRECTORY = {
   members: ['r0', 'r1', 'r2'].map((name, id) => ({ id, name, address: `${name}:1` })),
@@ -14,11 +14,11 @@ const DEAD_AFTER_MS = 2000
 
 const raise = (level: number, own: typeof OWN, ...others: Partial<Readiness>[]): string => {
   const known = others.map((m, i) => ({ id: i + 1, supports: 2, agrees: 2, heardMsAgo: 100, ...m }))
-  const { to, waits } = raiseOf(level, own, known, DIRECTORY, DEAD_AFTER_MS)
+  const { to, waits } = nextVersionUpgrade(level, own, known, DIRECTORY, DEAD_AFTER_MS)
   return to > 0 ? `to ${to}` : waits
 }
 
-test('a level is raised only when every member was heard lately, supports it and agrees', () => {
+test('the version is raised only if every member was heard recently, supports it and agrees', () => {
   assert.equal(raise(1, OWN, {}, {}), 'to 2')
   assert.equal(raise(1, OWN), 'to 2', 'a replica alone')
   assert.equal(raise(1, OWN, { heardMsAgo: null }, {}), 'nothing is heard of r1')
@@ -29,7 +29,7 @@ test('a level is raised only when every member was heard lately, supports it and
   assert.match(raise(1, { supports: 2, agrees: 0 }, {}, {}), /run for its --raise-level-after$/)
 })
 
-test('a level is not raised twice, nor before the birth, nor above what the oldest supports', () => {
+test('the version is not raised twice, before bootstrap, or above what the oldest member supports', () => {
   assert.equal(raise(2, OWN, {}, {}), '')
   assert.equal(raise(0, OWN, {}, {}), '')
   assert.equal(
@@ -38,12 +38,12 @@ test('a level is not raised twice, nor before the birth, nor above what the olde
   )
 })
 
-test('an older version is turned away from a cluster that was raised, with a sentence', () => {
+test('a member that does not support the cluster version is rejected with an explanation', () => {
   const hello = { from: 5, name: 'r5', level: 1 }
   const peers = new Peers()
-  assert.equal(admitLevel(peers, 1, hello), null)
+  assert.equal(admitClusterVersion(peers, 1, hello), null)
   assert.match(
-    admitLevel(peers, 2, hello)!.sentence,
+    admitClusterVersion(peers, 2, hello)!.sentence,
     /works at level 2 and the version of "r5" knows levels up to 1/,
   )
   assert.deepEqual([peers.levelOf(5), peers.tooOld(5, 2)], [1, true])

@@ -1,34 +1,38 @@
-// When a cluster may raise its behaviour level, and who is too old for the level that it has. Pure.
-// Refuses: to know what a level means; that is the machine's.
+// Decides when the cluster version (`level`) may be raised, and rejects members that do not support it. The
+// state machine defines what each version means.
 
-import type { Hello, Refusal } from '../transport/frame-body.ts'
+import type { Hello, Rejection } from '../transport/frame-body.ts'
 import type { Directory } from './directory.ts'
 import { nameOf } from './directory.ts'
 
-/** What the leader knows of another member. */
+/** What the leader knows about another member's readiness for an upgrade. */
 export type Readiness = {
   readonly id: number
-  /** The highest level that it supports, as its frames say; 0: nothing heard yet. */
+  /** The highest version that the member supports, or 0 if it has not been heard from. */
   readonly supports: number
-  /** The level that it agrees to have raised now; at most what it supports. */
+  /** The version that the member currently agrees to upgrade to. Never above `supports`. */
   readonly agrees: number
-  /** Since anything of it was heard, milliseconds; null: never. */
+  /** Time since its last frame, or null if there was none. */
   readonly heardMsAgo: number | null
 }
 
-/** The level to raise to now; 0: none, and `waits` says for whom ('': the level is as high as it goes). */
-export type Raise = { readonly to: number; readonly waits: string }
+/**
+ * `to` is the version to upgrade to now, or 0 for none. `waits` then gives the reason, or is '' if there is
+ * no higher version.
+ */
+export type VersionUpgrade = { readonly to: number; readonly waits: string }
 
 /**
- * `own`: what the leader itself supports and agrees to. One step at a time is not needed: levels only add.
+ * Decides whether to raise the cluster version. `own` describes the leader. Versions may be skipped, because
+ * each only adds features.
  */
-export const raiseOf = (
+export const nextVersionUpgrade = (
   level: number,
   own: Pick<Readiness, 'supports' | 'agrees'>,
   others: readonly Readiness[],
   directory: Directory,
   deadAfterMs: number,
-): Raise => {
+): VersionUpgrade => {
   if (level === 0 || own.supports <= level) return { to: 0, waits: '' }
   const names = (ids: readonly Readiness[]): string =>
     ids
@@ -41,31 +45,32 @@ export const raiseOf = (
   if (old.length > 0)
     return { to: 0, waits: `${names(old)} ${old.length === 1 ? 'runs' : 'run'} an older version` }
   const to = Math.min(own.supports, ...others.map((m) => m.supports))
-  const not = others.filter((m) => m.agrees < to)
-  if (own.agrees < to || not.length > 0)
+  const notAgreed = others.filter((m) => m.agrees < to)
+  if (own.agrees < to || notAgreed.length > 0)
     return {
       to: 0,
-      waits: `every replica has to have run for its --raise-level-after${not.length > 0 ? `: ${names(not)}` : ''}`,
+      waits: `every replica has to have run for its --raise-level-after${notAgreed.length > 0 ? `: ${names(notAgreed)}` : ''}`,
     }
   return { to, waits: '' }
 }
 
 /**
- * Who dials says which level it supports, and is let in if it knows the rules by which this cluster works.
- * Asked last: what a copy of a member says, which is not let in, says nothing of the member.
+ * Records the version that a connecting member supports, and rejects the member if that is below the
+ * cluster's. Run this check last, so that a rejected copy of a member does not overwrite the recorded
+ * version.
  */
-export const admitLevel = (
+export const admitClusterVersion = (
   peers: { speaks(id: number, level: number): void },
   level: number,
   hello: Pick<Hello, 'from' | 'name' | 'level'>,
-): Refusal | null => {
+): Rejection | null => {
   peers.speaks(hello.from, hello.level)
-  return levelRefusal(level, hello)
+  return versionRejection(level, hello)
 }
 
-const levelRefusal = (level: number, hello: Pick<Hello, 'from' | 'name' | 'level'>): Refusal | null =>
-  hello.level >= level ? null : { code: 'too old', sentence: tooOld(level, hello.name, hello.level) }
+const versionRejection = (level: number, hello: Pick<Hello, 'from' | 'name' | 'level'>): Rejection | null =>
+  hello.level >= level ? null : { code: 'too old', sentence: tooOldMessage(level, hello.name, hello.level) }
 
-export const tooOld = (level: number, name: string, its: number): string =>
-  `this cluster works at level ${level} and the version of "${name}" knows levels up to ${its}: ` +
+export const tooOldMessage = (level: number, name: string, supported: number): string =>
+  `this cluster works at level ${level} and the version of "${name}" knows levels up to ${supported}: ` +
   'install a version at least as new as that of the other replicas'

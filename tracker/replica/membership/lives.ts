@@ -1,146 +1,167 @@
-// Which life of each member counts. A life is one start of a replica from its data folder; it tells of itself
-// when it dials. Every member remembers of every other one which life it has dealt with and how many batches
-// of its log that life has called synced, on its own disk, too. A folder that was set back to an older copy
-// contradicts that memory, and so does a copy that is started beside the original: it is not let in. The
-// leader's word about who is the rightful one counts for all, and only the leader's refusal is final
-// (docs/decisions/0011-lives.md). Refuses: clocks and connections; and to judge a life that says nothing of
-// itself: that is version 0.1.0.
+// Detects stale and duplicate copies of a member's data directory. An incarnation (`life`) is one start of a
+// replica, which describes itself when it connects. Each member persists, for every other member, the current
+// incarnation and the number of log batches that it has reported as synced. A rolled-back directory, or a
+// copy started alongside the original, contradicts that record and is rejected.
+//
+// The leader decides which incarnation is current. A rejection is final only if it comes from the leader or
+// concerns a copy of the leader. Version 0.1.0 sends no incarnation details and is not checked.
 
 import { crc32 } from 'node:zlib'
 import { messageInfo } from '@skep/raft/message.ts'
 import type { LogStore } from '../log/log.ts'
 import type { Replica } from '../replica.ts'
-import { type Hello, isCount, type Life, type Refusal } from '../transport/frame-body.ts'
-import type { Standing, Whereabout } from './whereabouts.ts'
+import { type Hello, type IncarnationInfo, isCount, type Rejection } from '../transport/frame-body.ts'
+import type { AdvertisedAddress, IncarnationState } from './whereabouts.ts'
 
-/** What a member remembers of another one's life. */
-export type Known = {
+/** The recorded incarnation of a member. */
+export type KnownIncarnation = {
   readonly id: number
   readonly nonce: string
   readonly incarnation: number
-  /** So many batches of its log it has called synced. */
+  /** Number of log batches that it has reported as synced. */
   readonly batch: number
 }
 
-/** What the judge sees beside his memory. */
-export type Facts = {
+/** Context for the admission check, in addition to the recorded incarnations. */
+export type IncarnationContext = {
   readonly name: string
-  /** This member leads: its word is final. */
+  /** True if this member is the leader, so that its rejections are final. */
   readonly leads: boolean
-  /** That member leads, as far as this one knows: whoever else says to be it is final, too. */
+  /**
+   * True if the connecting member's ID is the leader's. Rejecting a second incarnation of the leader is final
+   * too.
+   */
   readonly leader: boolean
-  /** Last entry that the member has acknowledged to this leader; 0: none, or not the leader. */
+  /** The connecting member's match index, or 0 if it has none or this member is not the leader. */
   readonly match: number
-  /** Another life of the same member is connected here; `alive`: it has answered since this one came. */
+  /**
+   * Another connected incarnation of the same member, or null. `alive` is true if it has responded since the
+   * new one connected.
+   */
   readonly other: { readonly alive: boolean } | null
 }
 
-/** Members remembered: more than there may be at once, so that nobody who knocks can fill a disk. */
-const MOST_KNOWN = 64
-const SEAL_BYTES = 4
+/**
+ * Maximum number of recorded members. It exceeds the maximum cluster size and keeps connection attempts from
+ * filling the disk.
+ */
+const MAX_KNOWN = 64
+const CRC_BYTES = 4
 
-/** The cluster has dealt with a newer life of this member, or with another one that still runs. */
-export class LifeRefused extends Error {
-  override readonly name = 'LifeRefused'
+/**
+ * The cluster has rejected this incarnation, because it knows a newer one or another one is still running.
+ */
+export class IncarnationRejected extends Error {
+  override readonly name = 'IncarnationRejected'
 }
 
-const MEND =
+const REMEDY =
   'It neither votes nor answers. If it is a copy beside the original, stop it, and the original goes on. If its data ' +
   'folder was set back, stop it, delete the folder and start it with --join: it takes its place as a new member ' +
   '(skep ctl remove NAME, at any other replica, gives the place up instead).'
 
-const olderLife = (who: string, why: string): string =>
-  `${who} runs from an older copy of its data folder: ${why}. What it has acknowledged since then is missing in it. ${MEND}`
+const staleCopyMessage = (who: string, why: string): string =>
+  `${who} runs from an older copy of its data folder: ${why}. What it has acknowledged since then is missing in it. ${REMEDY}`
 
-const doubledLife = (who: string): string =>
-  `${who} runs twice: another start of the same data folder is connected and answers. ${MEND}`
+const duplicateMessage = (who: string): string =>
+  `${who} runs twice: another start of the same data folder is connected and answers. ${REMEDY}`
 
 /**
- * Why a member that hears this heartbeat runs from an older copy; '': it does not. A leader speaks to nobody
- * of a commit beyond what that one has acknowledged, and the core would panic.
+ * Returns an error message if a heartbeat shows that this replica runs from a stale copy, otherwise ''. A
+ * leader never sends a commit index beyond what the follower has acknowledged, and the core would panic on
+ * it.
  */
-export const forgotten = (
+export const checkHeartbeatCommit = (
   heartbeat: Uint8Array,
   at: { readonly term: number; readonly lastIndex: number },
 ): string => {
   const { term = 0, commit = 0 } = messageInfo(heartbeat) ?? {}
   if (term < at.term || commit <= at.lastIndex) return ''
-  return olderLife(
+  return staleCopyMessage(
     'this replica',
     `its log ends at entry ${at.lastIndex}, and it has acknowledged entry ${commit}`,
   )
 }
 
 /**
- * A start makes its own batches, under an incarnation that no start before it had. If the log has one that it
- * did not make, another start went on from the folder that this one is a copy of.
+ * Returns the error message for a batch in the log that this incarnation should have created but did not.
+ * Incarnation numbers are unique per directory, so another process must have run from a copy of it.
  */
-export const unmade = (incarnation: number, number: number): string =>
-  olderLife(
+export const foreignBatchMessage = (incarnation: number, number: number): string =>
+  staleCopyMessage(
     'this replica',
     `batch ${number} of its start ${incarnation} is in the log, and this start did not make it`,
   )
 
-export class Lives {
+export class IncarnationRegistry {
   private readonly self: number
-  readonly life: Life
-  private readonly known = new Map<number, Known>()
-  /** Lives that were let in and that no leader has spoken of yet. */
-  private readonly present = new Map<number, Life>()
-  /** Whose word was the leader's last: of which term, and which start of it. */
-  private ruler = { id: 0, term: 0, nonce: '' }
-  /** Why this folder is not to be used any more; '' as long as it is. */
+  readonly life: IncarnationInfo
+  private readonly known = new Map<number, KnownIncarnation>()
+  /** The incarnation of each member that was admitted last, possibly not yet confirmed by a leader. */
+  private readonly present = new Map<number, IncarnationInfo>()
+  /** ID, term and incarnation nonce of the leader whose report was accepted last. */
+  private lastLeader = { id: 0, term: 0, nonce: '' }
+  /** The reason why this data directory must not be used again, or ''. */
   private verdict = ''
-  /** Something is to be stored: 'soon', or 'now' because a life began. */
+  /** Urgency of unsaved changes. 'now', used for a new incarnation, needs a synced write. */
   unsaved: '' | 'soon' | 'now' = ''
-  /** Dials that were refused, and why the last one was. */
+  /** Number of rejected connections. `refusedBecause` is the last reason. */
   refused = 0
   refusedBecause = ''
 
-  /** `stored`: what `encode` gave to the log. Throws LifeRefused for a folder that was refused for good. */
-  constructor(self: number, life: Life, stored: Uint8Array | null) {
+  /**
+   * `stored` is the persisted output of `encode`. Throws if it marks this directory as permanently rejected.
+   */
+  constructor(self: number, life: IncarnationInfo, stored: Uint8Array | null) {
     this.self = self
     this.life = life
     const { known, verdict } = decode(stored)
-    if (verdict !== '') throw new LifeRefused(verdict)
+    if (verdict !== '') throw new IncarnationRejected(verdict)
     for (const k of known) this.known.set(k.id, k)
   }
 
-  /** What is remembered of a member; null: nothing. */
-  of(id: number): Known | null {
+  /** Returns a member's recorded incarnation, or null if there is none. */
+  of(id: number): KnownIncarnation | null {
     return this.known.get(id) ?? null
   }
 
-  /** What the word of a start is worth: a leader's judgement, or none yet. */
-  standing({ id, nonce, incarnation }: Pick<Whereabout, 'id' | 'nonce' | 'incarnation'>): Standing {
-    const counting = id === this.self ? this.life : this.known.get(id)
-    if (counting !== undefined && counting.nonce === nonce) return 'counts'
-    if (counting !== undefined && incarnation <= counting.incarnation) return 'past'
+  /** Classifies an incarnation as current ('counts'), superseded ('past') or not yet decided ('open'). */
+  standing({
+    id,
+    nonce,
+    incarnation,
+  }: Pick<AdvertisedAddress, 'id' | 'nonce' | 'incarnation'>): IncarnationState {
+    const current = id === this.self ? this.life : this.known.get(id)
+    if (current !== undefined && current.nonce === nonce) return 'counts'
+    if (current !== undefined && incarnation <= current.incarnation) return 'past'
     return nonce === undefined ? 'counts' : 'open'
   }
 
-  /** Null: let it in. Its other connections, of another life, are to be closed then. */
-  judge(id: number, life: Life | null, facts: Facts): Refusal | null {
+  /**
+   * Checks a connecting incarnation. Returns the rejection, or null to admit it. The caller must then close
+   * the connections of the member's other incarnations.
+   */
+  judge(id: number, life: IncarnationInfo | null, facts: IncarnationContext): Rejection | null {
     if (life === null) return null
-    const refusal = this.contradiction(id, life, facts)
-    if (refusal !== null) {
-      if (refusal.code === 'held') return refusal
+    const rejection = this.contradiction(id, life, facts)
+    if (rejection !== null) {
+      if (rejection.code === 'held') return rejection
       this.refused++
-      this.refusedBecause = refusal.sentence
-      return refusal
+      this.refusedBecause = rejection.sentence
+      return rejection
     }
     this.present.set(id, life)
     if (facts.leads) this.adopt(id, life)
     return null
   }
 
-  private contradiction(id: number, life: Life, facts: Facts): Refusal | null {
+  private contradiction(id: number, life: IncarnationInfo, facts: IncarnationContext): Rejection | null {
     const known = this.known.get(id)
     if (known?.nonce === life.nonce) return null
     const who = `"${facts.name}" (member ${id})`
-    const older = (why: string): Refusal => ({
+    const older = (why: string): Rejection => ({
       code: 'older life',
-      sentence: olderLife(who, why),
+      sentence: staleCopyMessage(who, why),
       final: facts.leads || (facts.leader && facts.other !== null),
     })
     if (known !== undefined && life.began < known.batch)
@@ -157,43 +178,49 @@ export class Lives {
         code: 'held',
         sentence: `another start of ${who} was here a moment ago: it is asked whether it still is`,
       }
-    return { code: 'doubled', sentence: doubledLife(who), final: facts.leads || facts.leader }
+    return { code: 'doubled', sentence: duplicateMessage(who), final: facts.leads || facts.leader }
   }
 
-  private adopt(id: number, life: Life): void {
+  private adopt(id: number, life: IncarnationInfo): void {
     const known = this.known.get(id)
     if (known?.nonce === life.nonce) return
     this.put({ id, nonce: life.nonce, incarnation: life.incarnation, batch: life.began })
     this.unsaved = 'now'
   }
 
-  private put(known: Known): void {
+  private put(known: KnownIncarnation): void {
     this.known.set(known.id, known)
-    for (const id of this.known.keys()) if (this.known.size > MOST_KNOWN) this.known.delete(id)
+    for (const id of this.known.keys()) if (this.known.size > MAX_KNOWN) this.known.delete(id)
   }
 
   /**
-   * This member leads from now on, and whoever it has let in and is still here counts; or it leads no more.
-   * Who has gone meanwhile may have been a copy that the last leader has refused: it is judged anew.
+   * On becoming leader, adopts the provisionally admitted incarnations that are still connected. A
+   * disconnected one may be a copy that the last leader rejected, so it is checked again if it returns.
    */
   leads(leads: boolean, isHere: (id: number, nonce: string) => boolean): void {
     if (leads) for (const [id, life] of this.present) if (isHere(id, life.nonce)) this.adopt(id, life)
   }
 
-  /** What this member tells the others. `synced`: batches of its own log that are on disk. */
-  tell(synced: number): Known[] {
+  /**
+   * Returns the incarnations for this member's status report, its own first. `synced` is the number of its
+   * durable log batches.
+   */
+  tell(synced: number): KnownIncarnation[] {
     const { nonce, incarnation } = this.life
     return [{ id: this.self, nonce, incarnation, batch: synced }, ...this.known.values()]
   }
 
   /**
-   * What another one has told; `leader`: it leads that term, by its ID. Returns whose connections may be of a
-   * life that does not count.
+   * Merges the incarnations in another member's report. `leader` is set if the sender is the current leader.
+   * Returns the IDs of members that are connected with a superseded incarnation.
    */
-  told(said: readonly Known[], leader: { readonly id: number; readonly term: number } | null): number[] {
+  told(
+    reported: readonly KnownIncarnation[],
+    leader: { readonly id: number; readonly term: number } | null,
+  ): number[] {
     const out: number[] = []
-    const byLeader = leader !== null && this.rules(said, leader)
-    for (const k of said) {
+    const byLeader = leader !== null && this.isFromLeader(reported, leader)
+    for (const k of reported) {
       if (k.id === this.self) continue
       const mine = this.known.get(k.id)
       if (mine?.nonce === k.nonce) {
@@ -212,75 +239,84 @@ export class Lives {
     return out
   }
 
-  /** A start leads to the end of it or of its term: another one that says so in that term is its copy. */
-  private rules(said: readonly Known[], { id, term }: { id: number; term: number }): boolean {
-    const nonce = said.find((k) => k.id === id)?.nonce ?? ''
-    const { ruler } = this
+  /**
+   * Returns true if the report comes from the real leader. A term has one leader incarnation, so a different
+   * nonce in the same term is a copy.
+   */
+  private isFromLeader(
+    reported: readonly KnownIncarnation[],
+    { id, term }: { id: number; term: number },
+  ): boolean {
+    const nonce = reported.find((k) => k.id === id)?.nonce ?? ''
+    const { lastLeader: ruler } = this
     if (ruler.id === id && ruler.term === term) return ruler.nonce === nonce
-    this.ruler = { id, term, nonce }
+    this.lastLeader = { id, term, nonce }
     return true
   }
 
-  /** Members that were removed need not be remembered: their IDs are never used again. */
+  /** Drops the record of a removed member, whose ID is never reused. */
   forget(id: number): void {
     this.present.delete(id)
     if (this.known.delete(id)) this.unsaved ||= 'soon'
   }
 
-  /** This folder is not to be used any more; `encode` says so from now on. */
+  /** Marks this data directory as permanently rejected. `encode` includes the reason from now on. */
   condemn(sentence: string): void {
     this.verdict = sentence
     this.unsaved = 'now'
   }
 
-  /** What is new is stored, unless the disk fails just now. */
+  /** Persists unsaved changes, unless the log is currently failing. */
   async save(log: Pick<LogStore, 'setLives' | 'failed'>): Promise<void> {
     const { unsaved } = this
     if (unsaved === '' || log.failed !== null) return
     this.unsaved = ''
-    // A failed write stays pending in the log until it is mended.
+    // A failed write stays pending in the log until it recovers.
     await log.setLives(this.encode(), unsaved === 'now').catch(() => {})
   }
 
-  /** For the log's own disk: CRC-32 of the rest (little-endian), JSON. */
+  /** Encodes the registry for storage: a little-endian CRC-32 of the rest, then JSON. */
   encode(): Uint8Array {
     const { verdict } = this
     const text = Buffer.from(JSON.stringify({ v: 1, verdict, known: [...this.known.values()] }))
-    const out = Buffer.alloc(SEAL_BYTES + text.length)
+    const out = Buffer.alloc(CRC_BYTES + text.length)
     out.writeUInt32LE(crc32(text))
-    out.set(text, SEAL_BYTES)
+    out.set(text, CRC_BYTES)
     return out
   }
 }
 
-/** A member that dials, or why its life may not come in. */
-export const admitLife = (
-  lives: Lives,
+/** Checks a connecting member's incarnation. Returns the rejection, or null to admit it. */
+export const admitIncarnation = (
+  registry: IncarnationRegistry,
   replica: Pick<Replica, 'leads' | 'status' | 'progress'>,
   hello: Pick<Hello, 'from' | 'name' | 'life'>,
-  other: Facts['other'],
-): Refusal | null => {
+  other: IncarnationContext['other'],
+): Rejection | null => {
   const { from, name, life = null } = hello
   const acked = replica.status.role === 'leader' && life !== null ? replica.progress() : []
   const match = acked.find((p) => p.id === from)?.match ?? 0
-  return lives.judge(from, life, {
+  return registry.judge(from, life, {
     ...{ name, match, other, leads: replica.leads },
     leader: replica.status.leader === from,
   })
 }
 
-const decode = (stored: Uint8Array | null): { known: Known[]; verdict: string } => {
+const decode = (stored: Uint8Array | null): { known: KnownIncarnation[]; verdict: string } => {
   const bytes = Buffer.from(stored ?? [])
-  const text = bytes.subarray(SEAL_BYTES)
-  // A memory that is lost is no reason to stay away: the others have theirs.
+  const text = bytes.subarray(CRC_BYTES)
+  // A lost or corrupt record need not prevent startup, because the other members have theirs.
   if (text.length === 0 || crc32(text) !== bytes.readUInt32LE()) return { known: [], verdict: '' }
   const value = JSON.parse(text.toString()) as Record<string, unknown>
-  return { known: knownOf(value.known), verdict: typeof value.verdict === 'string' ? value.verdict : '' }
+  return {
+    known: parseIncarnations(value.known),
+    verdict: typeof value.verdict === 'string' ? value.verdict : '',
+  }
 }
 
-/** What was said or stored, as far as it is well-formed. */
-export const knownOf = (value: unknown): Known[] =>
-  (Array.isArray(value) ? value : []).slice(0, MOST_KNOWN).flatMap((one): Known[] => {
+/** Parses received or stored incarnation records and drops malformed ones. */
+export const parseIncarnations = (value: unknown): KnownIncarnation[] =>
+  (Array.isArray(value) ? value : []).slice(0, MAX_KNOWN).flatMap((one): KnownIncarnation[] => {
     const { id, nonce, incarnation, batch } = (one ?? {}) as Record<string, unknown>
     if (!isCount(id) || !isCount(incarnation) || !isCount(batch) || typeof nonce !== 'string') return []
     return [{ id, nonce: nonce.slice(0, 64), incarnation, batch }]

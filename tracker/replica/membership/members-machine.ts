@@ -1,9 +1,8 @@
-// A machine together with the directory of its members: snapshots carry both, so that who restores one knows
-// whom to dial and who was removed. To the loop it is one machine. Refuses: to look into the machine's own
-// chunks.
+// Wraps a state machine so that its snapshots include the member directory. A replica that restores one then
+// knows whom to dial and which members were removed.
 //
-// The directory is the first chunk: "SKMD", CRC-32 of the rest (little-endian), JSON. A snapshot without it
-// is one from before there were members: the directory stays as it was.
+// The directory is the first chunk: "SKMD", a little-endian CRC-32 of the rest, then JSON. Older snapshots
+// lack it and leave the directory unchanged.
 
 import { crc32 } from 'node:zlib'
 import type { ConfState, Entry } from '@skep/raft'
@@ -14,29 +13,31 @@ const MAGIC = 0x444d4b53 // "SKMD"
 const HEADER_BYTES = 8
 
 /**
- * Wrap the machine in it, give it to the loop, and call `configured` from `Source.configured`. `forgotten`:
- * an ID that was removed just now, on every member at the same entry (the machine may free what it keeps for
- * it).
+ * A state machine with the member directory. Call `configured` from `Source.configured`. The constructor's
+ * callback runs when a member is removed, at the same entry on every replica, so that the machine can free
+ * that member's state.
  */
 export class MembersMachine implements Machine {
   private readonly machine: Machine
-  private readonly forgotten: (id: number) => void
+  private readonly onRemoved: (id: number) => void
   directory: Directory
 
-  /** `directory`: as of a cluster's birth, or as the newcomer was told; a snapshot or the log replaces it. */
-  constructor(machine: Machine, directory: Directory, forgotten: (id: number) => void = () => {}) {
+  /**
+   * `directory` is the initial one, from bootstrap or the join response. Snapshots and log entries update it.
+   */
+  constructor(machine: Machine, directory: Directory, onRemoved: (id: number) => void = () => {}) {
     this.machine = machine
     this.directory = directory
-    this.forgotten = forgotten
+    this.onRemoved = onRemoved
   }
 
-  /** A configuration took effect; `entry` null: with a snapshot that was just restored. */
+  /** Applies a new configuration. `entry` is null if it came from a restored snapshot. */
   configured(confState: ConfState, entry: Entry | null): void {
     const before = this.directory
     this.directory = configured(before, confState, entry)
     if (entry === null) return
     const now = new Set(this.directory.members.map((m) => m.id))
-    for (const { id } of before.members) if (!now.has(id)) this.forgotten(id)
+    for (const { id } of before.members) if (!now.has(id)) this.onRemoved(id)
   }
 
   apply(index: number, term: number, data: Uint8Array): void {
@@ -72,7 +73,7 @@ export class MembersMachine implements Machine {
         for await (const chunk of chunks) {
           const directory = first ? decodeDirectory(chunk) : null
           first = false
-          // Behind the directory's odd length the machine's words would lie askew.
+          // Copy the chunk if an unpadded directory left it without 4-byte alignment.
           if (directory === null) yield chunk.byteOffset % 4 === 0 ? chunk : Uint8Array.from(chunk)
           else take(directory)
         }
@@ -83,8 +84,8 @@ export class MembersMachine implements Machine {
 
 export const encodeDirectory = ({ members, removed }: Directory): Uint8Array => {
   const json = JSON.stringify({ version: 1, members, removed })
-  // White space up to a whole word: the machine's words behind it lie straight, and need no copy when they
-  // are read.
+  // Pad with spaces to a multiple of 4 bytes, so that the following chunks are aligned and need no copy when
+  // read.
   const text = Buffer.from(json + ' '.repeat((4 - (Buffer.byteLength(json) % 4)) % 4))
   const out = Buffer.alloc(HEADER_BYTES + text.length)
   out.writeUInt32LE(MAGIC, 0)
@@ -93,7 +94,10 @@ export const encodeDirectory = ({ members, removed }: Directory): Uint8Array => 
   return out
 }
 
-/** Null: the chunk is no directory. Throws when it is one and damaged. */
+/**
+ * Decodes a directory chunk. Returns null if the chunk is not a directory. Throws if it is corrupt or from a
+ * newer version.
+ */
 export const decodeDirectory = (chunk: Uint8Array): Directory | null => {
   const bytes = Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength)
   if (bytes.length < HEADER_BYTES || bytes.readUInt32LE(0) !== MAGIC) return null

@@ -1,44 +1,49 @@
-// What the leader does about members without being asked: finish a replacement, let learners vote, leave an
-// even number. Pure, and asked again and again: one step at a time, an ordered list of checks, the first that
-// has a step wins. Refuses: to remove anybody for being silent. Dead starts an election; lost is what a
-// person says, by starting a new replica under the same name or by removing the old one.
+// Plans the leader's automatic membership changes: leaving a joint configuration, updating addresses and
+// numbers, replacing lost members, promoting learners and keeping the number of voters odd. The planner is
+// pure and returns one step per call, from the first check that applies.
+//
+// A member is never removed just for being unreachable. An administrator declares it lost, by removing it or
+// by starting a new replica under the same name.
 
 import { nameOf } from './directory.ts'
 import { renumber } from './renumber.ts'
 import {
+  addressChangeStep,
   alive,
   bestLeader,
   byName,
   caughtUp,
   changeTo,
+  checkQuorum,
   evenText,
   isLearner,
   isVoter,
   joint,
   lagText,
   memberOf,
-  moves,
   names,
   oddUpTo,
   promotable,
-  quorumFault,
   type Step,
   type View,
   wait,
 } from './view.ts'
 
-/** Null: nothing to do. `wait` says what is awaited, for status. */
-export const tend = (v: View): Step | null => {
+/**
+ * Returns the next automatic step, or null if there is nothing to do. A `wait` step gives the reason for the
+ * status output.
+ */
+export const planMembershipChange = (v: View): Step | null => {
   if (!v.leads) return null
   if (joint(v.confState)) return leaveJoint(v)
-  // A change that nobody can agree on would only be in the way of the next.
-  if (quorumFault(v, v.confState.voters) !== null) return null
-  return follow(v) ?? renumber(v) ?? replace(v) ?? (v.promotes ? (grow(v) ?? evenOut(v)) : null)
+  // Without a quorum the change could not commit and would only block the next one.
+  if (checkQuorum(v, v.confState.voters) !== null) return null
+  return updateAddress(v) ?? renumber(v) ?? replace(v) ?? (v.promotes ? (grow(v) ?? evenOut(v)) : null)
 }
 
 /**
- * A joint change ends by itself, but for one that is ended by hand: by a leader that stays, so one that goes
- * hands over first.
+ * Leaves an explicit joint configuration; other kinds end automatically. An outgoing leader first transfers
+ * leadership to a remaining voter.
  */
 const leaveJoint = (v: View): Step | null => {
   if (v.confState.autoLeave) return null
@@ -52,16 +57,19 @@ const leaveJoint = (v: View): Step | null => {
   return { kind: 'change', change, sentence: 'the joint change of members is through' }
 }
 
-/** A member that was started with another address, and has said so to whoever could hear it. */
-const follow = (v: View): Step | null => {
+/** Updates the directory for a member that advertises a new address. */
+const updateAddress = (v: View): Step | null => {
   for (const { id, address } of v.moved ?? []) {
     const known = v.directory.members.find((m) => m.id === id)
-    if (known !== undefined && known.address !== address) return moves(v, known, address)
+    if (known !== undefined && known.address !== address) return addressChangeStep(v, known, address)
   }
   return null
 }
 
-/** Newcomers under a lost member's name: swapped in by one joint change, once caught up. */
+/**
+ * Replaces a lost member with a new one of the same name. A voter is swapped in one joint change, once the
+ * new member has caught up.
+ */
 const replace = (v: View): Step | null => {
   let waiting: Step | null = null
   for (const id of byName(v, v.confState.learners)) {
@@ -94,9 +102,9 @@ const replace = (v: View): Step | null => {
       continue
     }
     const next = [...voters.filter((o) => o !== old.id), id]
-    const fault = quorumFault(v, next)
-    if (fault !== null) {
-      waiting ??= wait(fault)
+    const quorumError = checkQuorum(v, next)
+    if (quorumError !== null) {
+      waiting ??= wait(quorumError)
       continue
     }
     const { learner, ...record } = memberOf(v, id)
@@ -114,7 +122,7 @@ const replace = (v: View): Step | null => {
   return waiting
 }
 
-/** Learners vote, as many as keep the number odd, up to the wished size. */
+/** Promotes as many learners as keeps the number of voters odd and within `maxVoters`. */
 const grow = (v: View): Step | null => {
   const { voters, learners } = v.confState
   const ready = promotable(v)
@@ -122,7 +130,7 @@ const grow = (v: View): Step | null => {
   if (target <= voters.length) return null
   const chosen = ready.slice(0, target - voters.length)
   const next = [...voters, ...chosen]
-  if (quorumFault(v, next) !== null) return null
+  if (checkQuorum(v, next) !== null) return null
   return {
     kind: 'change',
     change: changeTo(
@@ -135,7 +143,8 @@ const grow = (v: View): Step | null => {
 }
 
 /**
- * An even number of voters bears no more than one less: one steps back, a dead one first, never the leader.
+ * Demotes one of an even number of voters, which tolerates no more failures than one voter fewer. Prefers a
+ * dead voter and never picks the leader.
  */
 const evenOut = (v: View): Step | null => {
   const { voters, learners } = v.confState
@@ -144,13 +153,13 @@ const evenOut = (v: View): Step | null => {
     v,
     voters.filter((id) => id !== v.self),
   )
-  const back = others.filter((id) => !alive(v, id)).at(-1) ?? others.at(-1)
-  if (back === undefined) return null
-  const next = voters.filter((id) => id !== back)
-  if (quorumFault(v, next) !== null) return null
+  const demoted = others.filter((id) => !alive(v, id)).at(-1) ?? others.at(-1)
+  if (demoted === undefined) return null
+  const next = voters.filter((id) => id !== demoted)
+  if (checkQuorum(v, next) !== null) return null
   return {
     kind: 'change',
-    change: changeTo(v, next, [...learners, back]),
-    sentence: `${nameOf(v.directory, back)} learns only: ${evenText(voters.length)}`,
+    change: changeTo(v, next, [...learners, demoted]),
+    sentence: `${nameOf(v.directory, demoted)} learns only: ${evenText(voters.length)}`,
   }
 }

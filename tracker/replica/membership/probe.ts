@@ -1,98 +1,103 @@
-// Questions to a replica from somebody who is no member of its cluster, or not yet: one connection, one
-// question, one answer. An empty replica asks every named member who it is before it does anything
-// (birth.ts). Refuses: to answer anybody without the network key. What other questions there are is the
-// owner's affair.
+// One-shot queries to a replica from a non-member: one connection, one request, one response. An empty
+// replica uses them to discover the other initial members (see birth.ts). The connection must be
+// authenticated. Callers define the requests other than the identity query.
 
 import type { LookupFunction, Socket } from 'node:net'
 import { dial } from '../transport/dial.ts'
 import { WireClock } from '../transport/echo.ts'
 import { ANSWER, HEADER_BYTES, MAX_FRAME_BYTES, QUESTION, REFUSED } from '../transport/frame.ts'
-import { decodeRefusal } from '../transport/frame-body.ts'
-import { Pen } from '../transport/pen.ts'
+import { decodeRejection } from '../transport/frame-body.ts'
+import { FrameWriter } from '../transport/pen.ts'
 import {
   type DialFailure,
-  moreTelling,
+  type DialRoute,
+  moreInformativeFailure,
+  nextRoute,
+  routesTo,
   type Security,
-  type Way,
-  wayAfter,
-  waysTo,
 } from '../transport/security.ts'
 import type { Address, Self } from '../transport/transport.ts'
-import { WHO } from '../transport/who.ts'
-import { newCounters, STRANGER_BODY_BYTES, Wire } from '../transport/wire.ts'
-import type { Answer } from './birth.ts'
+import { IDENTITY_QUERY } from '../transport/who.ts'
+import { MAX_HANDSHAKE_BODY_BYTES, newCounters, Wire } from '../transport/wire.ts'
+import type { ProbeResult } from './birth.ts'
 
-/** From the look-up of the name to the answer, milliseconds. */
-const ASK_MS = 3000
+/** Default timeout, from the DNS lookup to the response. */
+const QUERY_TIMEOUT_MS = 3000
 
-export type AskOptions = {
+export type ReplicaQueryOptions = {
   readonly security: Security
   readonly now: () => number
   readonly timeoutMs?: number
-  /** Of the replica that asks. */
+  /** Name of the calling replica. */
   readonly name?: string
   readonly lookup?: LookupFunction
-  /** Somebody is there who has another network key, or whose certificate does not do. */
-  readonly untrusted?: (failure: DialFailure, way: Way) => void
+  /** Called if the remote replica has another network key or a certificate is rejected. */
+  readonly untrusted?: (failure: DialFailure, way: DialRoute) => void
 }
 
-/** Nobody answered; the message says why. */
-export class AskFailed extends Error {
-  override readonly name = 'AskFailed'
+/** The query got no response. The message gives the reason. */
+export class ReplicaQueryFailed extends Error {
+  override readonly name = 'ReplicaQueryFailed'
   readonly failure: DialFailure
   constructor(failure: DialFailure) {
     super(failure.sentence)
     this.failure = failure
   }
-  /** Somebody is there, with another network key. */
+  /** True if the remote replica is reachable but has another network key. */
   get wrongKey(): boolean {
     return this.failure.wrongKey
   }
-  /** Somebody is there, and a certificate is what is wrong or missing. */
+  /** True if the remote replica is reachable but a certificate is invalid or missing. */
   get certificate(): boolean {
     return this.failure.certificate === true
   }
 }
 
 /**
- * One question, at most 64 KiB. Rejects with AskFailed. Tries all keys, and certificates where there are any,
- * before it says that the key is wrong.
+ * Sends one query of at most 64 KiB and returns the response. Tries all configured keys and certificates
+ * before it reports an authentication failure.
  */
-export const ask = async (address: Address, question: Uint8Array, o: AskOptions): Promise<Uint8Array> => {
-  if (question.length > STRANGER_BODY_BYTES) throw new RangeError(`a question of ${question.length} bytes`)
-  const ways = waysTo(o.security, address, 0)
-  if (ways.length === 0) throw new AskFailed({ sentence: 'there is no network key', wrongKey: true })
-  let told: DialFailure | null = null
+export const queryReplica = async (
+  address: Address,
+  query: Uint8Array,
+  o: ReplicaQueryOptions,
+): Promise<Uint8Array> => {
+  if (query.length > MAX_HANDSHAKE_BODY_BYTES) throw new RangeError(`a question of ${query.length} bytes`)
+  const routes = routesTo(o.security, address, 0)
+  if (routes.length === 0)
+    throw new ReplicaQueryFailed({ sentence: 'there is no network key', wrongKey: true })
+  let bestFailure: DialFailure | null = null
   for (let i = 0; ; )
     try {
-      return await attempt(ways[i]!, question, o)
+      return await attempt(routes[i]!, query, o)
     } catch (error) {
-      if (!(error instanceof AskFailed)) throw error
-      const next = wayAfter(ways, i, error.failure)
-      told = moreTelling(told, error.failure)
-      if (next < 0 && (told.wrongKey || told.certificate === true)) o.untrusted?.(told, ways[i]!)
-      if (next < 0) throw new AskFailed(told)
+      if (!(error instanceof ReplicaQueryFailed)) throw error
+      const next = nextRoute(routes, i, error.failure)
+      bestFailure = moreInformativeFailure(bestFailure, error.failure)
+      if (next < 0 && (bestFailure.wrongKey || bestFailure.certificate === true))
+        o.untrusted?.(bestFailure, routes[i]!)
+      if (next < 0) throw new ReplicaQueryFailed(bestFailure)
       i = next
     }
 }
 
-/** Nobody in particular. */
-const NOBODY: Self = { clusterId: '', id: 0, name: '', level: 0, incarnation: 0 }
+/** Placeholder identity for a caller that is not a member. */
+const ANONYMOUS: Self = { clusterId: '', id: 0, name: '', level: 0, incarnation: 0 }
 
-const attempt = (way: Way, question: Uint8Array, o: AskOptions): Promise<Uint8Array> => {
+const attempt = (way: DialRoute, query: Uint8Array, o: ReplicaQueryOptions): Promise<Uint8Array> => {
   const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
-  const { security, lookup, now, name = '', timeoutMs = ASK_MS } = o
-  const failed = (failure: DialFailure): void => reject(new AskFailed(failure))
+  const { security, lookup, now, name = '', timeoutMs = QUERY_TIMEOUT_MS } = o
+  const failed = (failure: DialFailure): void => reject(new ReplicaQueryFailed(failure))
   const fail = (sentence: string): void => failed({ sentence, wrongKey: false })
   const opened = (socket: Socket): void => {
-    const wire: Wire = new Wire(socket, 2 * STRANGER_BODY_BYTES, newCounters(), now, {
+    const wire: Wire = new Wire(socket, 2 * MAX_HANDSHAKE_BODY_BYTES, newCounters(), now, {
       frame: (frame) => {
         if (frame.kind === ANSWER) resolve(Uint8Array.from(frame.body))
         if (frame.kind === REFUSED)
           failed({
             wrongKey: false,
             certificate: true,
-            sentence: decodeRefusal(frame.body)?.sentence ?? 'refused',
+            sentence: decodeRejection(frame.body)?.sentence ?? 'refused',
           })
         wire.close('answered')
         return undefined
@@ -100,8 +105,8 @@ const attempt = (way: Way, question: Uint8Array, o: AskOptions): Promise<Uint8Ar
       closed: (reason) => fail(`no answer: ${reason}`),
     })
     wire.allow(MAX_FRAME_BYTES - HEADER_BYTES)
-    const pen = new Pen(NOBODY, new WireClock(now(), 0), now, { stamp: () => {} })
-    pen.plain(wire, QUESTION, 0, question)
+    const writer = new FrameWriter(ANONYMOUS, new WireClock(now(), 0), now, { stamp: () => {} })
+    writer.plain(wire, QUESTION, 0, query)
   }
   const socket = dial({ way, security, lookup, name }, opened, failed)
   const timer = setTimeout(() => fail(`no answer within ${timeoutMs} ms`), timeoutMs)
@@ -111,24 +116,26 @@ const attempt = (way: Way, question: Uint8Array, o: AskOptions): Promise<Uint8Ar
   })
 }
 
-/** What a named member says of itself, or why nothing is known of it. */
-export type MemberAnswer =
-  | Exclude<Answer, { kind: 'silent' } | { kind: 'member' }>
+/** A replica's identity, or the reason why it could not be obtained. */
+export type IdentityResult =
+  | Exclude<ProbeResult, { kind: 'silent' } | { kind: 'member' }>
   | { readonly kind: 'member'; readonly clusterId: string; readonly id: number; readonly name: string }
   | { readonly kind: 'silent'; readonly reason: string }
   | { readonly kind: 'wrong key' }
 
-/** Does the member at `address` know a cluster? Never rejects. */
-export const askMember = async (address: Address, o: AskOptions): Promise<MemberAnswer> => {
+/** Asks the replica at `address` for its identity and cluster. Network failures are returned as results. */
+export const queryIdentity = async (address: Address, o: ReplicaQueryOptions): Promise<IdentityResult> => {
   try {
-    const said = JSON.parse(new TextDecoder().decode(await ask(address, WHO, o))) as Partial<Self>
-    const { clusterId, id, name } = said
+    const response = JSON.parse(
+      new TextDecoder().decode(await queryReplica(address, IDENTITY_QUERY, o)),
+    ) as Partial<Self>
+    const { clusterId, id, name } = response
     if (clusterId === '') return { kind: 'empty' }
     if (typeof clusterId !== 'string' || typeof id !== 'number' || typeof name !== 'string')
       return { kind: 'silent', reason: 'what it answered is malformed' }
     return { kind: 'member', clusterId, id, name }
   } catch (error) {
-    if (error instanceof AskFailed)
+    if (error instanceof ReplicaQueryFailed)
       return error.wrongKey ? { kind: 'wrong key' } : { kind: 'silent', reason: error.message }
     if (error instanceof SyntaxError) return { kind: 'silent', reason: 'what it answered is malformed' }
     throw error

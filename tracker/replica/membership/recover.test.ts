@@ -1,5 +1,5 @@
-// Going on from a minority: the survivor leads alone with what it had, says what may be lost, and the others
-// stay out.
+// Tests forced recovery from a minority: the survivor leads alone with its data, reports what may be lost,
+// and rejects the other members.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -11,7 +11,7 @@ import { OPTIONS } from '../log/log.case.ts'
 import { memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
 import { encodeIdentity } from './birth.ts'
-import { beginAs } from './birth-flow.ts'
+import { initLogForIdentity } from './birth-flow.ts'
 import { admission } from './directory.ts'
 import { Group, identityOf, type Node } from './group.case.ts'
 import { encodeConfChange, recover } from './recover.ts'
@@ -19,7 +19,7 @@ import { encodeConfChange, recover } from './recover.ts'
 const NAMES = ['r0', 'r1', 'r2']
 const MEMBERS = NAMES.map((name, i) => ({ name, id: i + 1, address: `${name}:1` }))
 
-const born = async (members = MEMBERS): Promise<Group> => {
+const bootstrapped = async (members = MEMBERS): Promise<Group> => {
   const g = await Group.create()
   for (const m of members) {
     const node = await g.start(identityOf(m.id, m.name, members))
@@ -36,7 +36,7 @@ const write = async (g: Group, ...numbers: number[]): Promise<void> => {
   assert.ok(await g.until(() => g.living.every((n) => n.counter.sum === goal)))
 }
 
-/** Stops everybody, recovers `who` and starts it again in a world of its own. */
+/** Stops all nodes, recovers `who` and restarts it in a new group. */
 const recovered = async (g: Group, who: number): Promise<{ node: Node; alone: Group; text: string }> => {
   const old = g.nodes.get(who)!
   for (const n of g.living) g.kill(n.id)
@@ -56,8 +56,8 @@ const recovered = async (g: Group, who: number): Promise<{ node: Node; alone: Gr
   return { node, alone, text: report.sentences.join('\n') }
 }
 
-test('one of three goes on alone with all it had, and the others are refused', async () => {
-  const g = await born()
+test('one of three members recovers with all its data and rejects the others', async () => {
+  const g = await bootstrapped()
   await write(g, 1, 10, 100)
   const { node, alone, text } = await recovered(g, 2)
   assert.equal(node.counter.sum, 111)
@@ -80,8 +80,8 @@ test('one of three goes on alone with all it had, and the others are refused', a
   assert.match(text, /none of them runs/)
 })
 
-test('entries that no majority is known to have are kept and counted', async () => {
-  const g = await born()
+test('entries not known to be committed are kept and counted', async () => {
+  const g = await bootstrapped()
   await write(g, 1)
   const leader = g.leader!
   for (const n of g.living) if (n !== leader) g.kill(n.id)
@@ -96,15 +96,15 @@ test('entries that no majority is known to have are kept and counted', async () 
   assert.equal(node.counter.sum, 51)
 })
 
-test('a learner can go on too, and hears that it may lack more', async () => {
-  const g = await born([...MEMBERS, { name: 'r3', id: 4, address: 'r3:1', learner: true } as never])
+test('a learner can be recovered, with a warning that it may lack more data', async () => {
+  const g = await bootstrapped([...MEMBERS, { name: 'r3', id: 4, address: 'r3:1', learner: true } as never])
   await write(g, 8)
   const { node, text } = await recovered(g, 4)
   assert.deepEqual([node.counter.sum, node.replica.confState.voters], [8, [4]])
   assert.match(text, /r3 was a learner/)
 })
 
-test('from the middle of a joint change it goes on as well', async () => {
+test('recovery works in the middle of a joint configuration change', async () => {
   const disk = memoryDisk()
   const g = await Group.create()
   const node = await g.start(identityOf(1, 'r0', MEMBERS), disk)
@@ -128,8 +128,8 @@ test('from the middle of a joint change it goes on as well', async () => {
   )
 })
 
-test('from a snapshot: names come from there, and doing it twice changes nothing', async () => {
-  const g = await born()
+test('recovery reads names from the snapshot and is idempotent', async () => {
+  const g = await bootstrapped()
   await write(g, 5)
   const one = g.nodes.get(1)!
   void g.leader!.desk.request({ kind: 'add', id: 9, name: 'r9', address: 'r9:1' })
@@ -144,7 +144,7 @@ test('from a snapshot: names come from there, and doing it twice changes nothing
   assert.deepEqual([again.done, again.sentences], [false, ['r0 is the only member already: just start it']])
 })
 
-test('where there is nothing to go on from it is refused, with what to do', async () => {
+test('recovery is rejected with advice if the replica has no usable state', async () => {
   const core = await testCore()
   const empty = await openLog(memoryDisk(), OPTIONS)
   assert.match((await recover(empty, core, true, 1)).refused!, /belongs to no cluster/)
@@ -154,14 +154,14 @@ test('where there is nothing to go on from it is refused, with what to do', asyn
   assert.match((await recover(empty, core, true, 1)).refused!, /never sent the state/)
   const removed = await openLog(memoryDisk(), OPTIONS)
   await removed.setIdentity(encodeIdentity(identityOf(3, 'r2', MEMBERS)))
-  await beginAs(removed, identityOf(3, 'r2', MEMBERS))
+  await initLogForIdentity(removed, identityOf(3, 'r2', MEMBERS))
   const data = encodeConfChange([{ type: 'remove', id: 3 }])
   const entries = [{ index: 2, term: 1, type: ENTRY_CONF_CHANGE_V2, data }]
   await removed.append({ hardState: null, entries, sync: true })
   assert.match((await recover(removed, core, true, 1)).refused!, /no member of the cluster any more/)
 })
 
-test('changes are written as the core reads them', () => {
+test('encoded configuration changes decode to the same steps', () => {
   const id = fc.integer({ min: 1, max: 2 ** 52 - 1 })
   const step = fc.record({ type: fc.constantFrom('add-voter', 'add-learner', 'remove'), id })
   fc.assert(

@@ -1,12 +1,10 @@
-// `skep ctl recover --force`: a cluster that has lost its majority goes on from one survivor, as a
-// configuration of one. Works on the log of a stopped replica. What is lost by it is written out first.
-// Refuses: to run on a replica that was never a member or holds no state, and to write anything before it is
-// told to.
+// Implements `skep ctl recover`: turns a survivor of a cluster that lost its majority into a single-member
+// cluster. It works on the log of a stopped replica, reports what may be lost, and writes only with
+// `--force`. Rejects a replica that was never a member or has no state.
 //
-// How: everything in the log counts as committed, and behind it entries are written that take every other
-// member out, as a leader would have written them. A start applies them like any others, so the directory,
-// the removed members and the snapshot all say the same. The term is raised, so that nothing an old leader
-// has sent can fit in behind.
+// The whole log is treated as committed, and entries that remove all other members are appended. The next
+// start applies them normally, which keeps the directory and snapshots consistent. The term is incremented,
+// so that no entries from an old leader can follow.
 
 import { type ConfChange, type ConfState, type Core, ENTRY_CONF_CHANGE_V2, type Entry } from '@skep/raft'
 import { newestEntries } from '../log/begin.ts'
@@ -17,24 +15,24 @@ import { configured, type Directory, idsOf, nameOf } from './directory.ts'
 import { decodeDirectory } from './members-machine.ts'
 
 export type RecoverReport = {
-  /** Null: it can be done (or is done). */
+  /** The reason why recovery is impossible, or null. */
   readonly refused: string | null
   readonly done: boolean
   readonly name: string
   readonly clusterId: string
-  /** Members that are taken out. */
+  /** The members that recovery removes. */
   readonly removed: readonly { readonly id: number; readonly name: string; readonly voter: boolean }[]
   readonly lastIndex: number
   readonly term: number
-  /** Entries that this replica holds without knowing that a majority had them: they are kept. */
+  /** Number of entries that are not known to be committed. They are kept. */
   readonly uncertain: number
-  /** For an admin, in order. */
+  /** The report for the administrator, in order. */
   readonly sentences: readonly string[]
 }
 
 /**
- * Replays a stopped replica's log in `core`, and with `force` writes the new configuration. Safe to repeat.
- * `level`: the highest that this program knows.
+ * Replays a stopped replica's log in `core` and, with `force`, writes the new configuration. Idempotent.
+ * `level` is the highest cluster version that this program supports.
  */
 export const recover = async (
   log: LogStore,
@@ -43,13 +41,13 @@ export const recover = async (
   level: number,
 ): Promise<RecoverReport> => {
   const identity = log.identity === null ? null : decodeIdentity(log.identity, level)
-  const fault = unfit(log, identity)
-  if (fault !== null || identity === null) return refusal(identity, fault ?? '')
+  const error = checkRecoverable(log, identity)
+  if (error !== null || identity === null) return rejectedReport(identity, error ?? '')
   const { confState, directory } = await replay(log, core, identity)
   const id = identity.memberId
   const known = idsOf(confState).includes(id)
   if (!known)
-    return refusal(
+    return rejectedReport(
       identity,
       `${identity.name} is no member of the cluster any more (member ${id}): its state ends where it was removed, so recover ` +
         'from another one, or delete this data directory and join again',
@@ -65,12 +63,12 @@ export const recover = async (
     entries: entries.map((e) => ({ ...e, term })),
     sync: true,
   })
-  // What was remembered of others, or said of this one, was of the cluster that is no more.
+  // The recorded incarnations, and any rejection of this one, belong to the old cluster.
   await log.setLives(new Uint8Array(), true)
   return { ...report, done: true }
 }
 
-const unfit = (log: LogStore, identity: Identity | null): string | null => {
+const checkRecoverable = (log: LogStore, identity: Identity | null): string | null => {
   if (identity === null)
     return 'this data directory belongs to no cluster: there is nothing to recover. Name the survivor’s by --data-dir'
   if (identity.phase !== undefined)
@@ -80,8 +78,8 @@ const unfit = (log: LogStore, identity: Identity | null): string | null => {
   return null
 }
 
-const refusal = (identity: Identity | null, sentence: string): RecoverReport => ({
-  refused: sentence,
+const rejectedReport = (identity: Identity | null, message: string): RecoverReport => ({
+  refused: message,
   done: false,
   name: identity?.name ?? '',
   clusterId: identity?.clusterId ?? '',
@@ -89,11 +87,11 @@ const refusal = (identity: Identity | null, sentence: string): RecoverReport => 
   lastIndex: 0,
   term: 0,
   uncertain: 0,
-  sentences: [sentence],
+  sentences: [message],
 })
 
 /**
- * Who is a member once all of the log is applied, and what they are called. The core knows the rules of
+ * Returns the configuration and directory at the end of the log, using the core to apply configuration
  * changes.
  */
 const replay = async (
@@ -136,13 +134,13 @@ const replay = async (
   return { confState, directory }
 }
 
-/** One simple change after the other: each is valid by the rules, and all are committed already. */
+/** Returns the entries that leave `id` as the only member, as a sequence of individually valid changes. */
 const changes = (log: LogStore, c: ConfState, id: number): Entry[] => {
   const list: ConfChange['steps'][] = []
   if (c.votersOutgoing.length > 0) list.push([])
   if (!c.voters.includes(id)) list.push([{ type: 'add-voter', id }])
   for (const other of idsOf(c)) {
-    // Leaving a joint configuration has taken those out already that were only on their way out.
+    // Leaving the joint configuration has already removed the members that were only outgoing.
     const stays = c.voters.includes(other) || c.learners.includes(other) || c.learnersNext.includes(other)
     if (other !== id && stays) list.push([{ type: 'remove', id: other }])
   }
@@ -157,8 +155,8 @@ const changes = (log: LogStore, c: ConfState, id: number): Entry[] => {
 const TYPES = { 'add-voter': 0, remove: 1, 'add-learner': 3 } as const
 
 /**
- * raftpb.ConfChangeV2 without context: field 2, per step its type (1) and node (2). No steps: leaves a joint
- * one.
+ * Encodes a raftpb.ConfChangeV2 without context. Each step is a field 2 with type (1) and node ID (2). With
+ * no steps, the change leaves a joint configuration.
  */
 export const encodeConfChange = (steps: ConfChange['steps']): Uint8Array =>
   Uint8Array.from(

@@ -1,5 +1,5 @@
-// Who may become, stay and cease to be a member: every rule as a case with the sentence an admin reads, then
-// whatever anybody may ask in whatever state.
+// Tests the membership rules: data-driven cases with the messages that administrators see, and property tests
+// with random requests.
 
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
@@ -7,24 +7,24 @@ import { test } from 'node:test'
 import type { ConfChange, ConfState, Progress } from '@skep/raft'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import fc from 'fast-check'
-import { configured, type Directory, idsOf, type Member, NOBODY, nameOf } from './directory.ts'
+import { configured, type Directory, EMPTY_DIRECTORY, idsOf, type Member, nameOf } from './directory.ts'
 import { numbersOf } from './numbers.ts'
-import { tend } from './plan.ts'
-import { decide, type Request } from './requests.ts'
+import { planMembershipChange } from './plan.ts'
+import { decide, type MembershipRequest } from './requests.ts'
 import { majority, type Step, type View } from './view.ts'
 
-type Who = { id: number; lag: number | null; silentMs: number | null }
+type MemberState = { id: number; lag: number | null; silentMs: number | null }
 type World = {
   self: number
   leads: boolean
   leader: number
   confState: ConfState
   directory: Directory
-  who: Map<number, Who>
+  who: Map<number, MemberState>
   max: number
   promotes: boolean
   index: number
-  /** By ID, what each was told; null: the cluster's level has no numbers. */
+  /** Requested numbers by member ID, or null if the cluster version does not support numbers. */
   wishes: Map<number, number> | null
 }
 
@@ -59,7 +59,7 @@ const viewOf = (w: World): View => ({
   ...(w.wishes === null ? {} : { wishes: w.wishes }),
 })
 
-/** What Raft makes of a change, both halves of a joint one at once. */
+/** Returns the configuration after a change, skipping the joint phase. */
 const after = (c: ConfState, change: ConfChange): ConfState => {
   const voters = new Set(c.voters)
   const learners = new Set(c.learners)
@@ -74,9 +74,10 @@ const after = (c: ConfState, change: ConfChange): ConfState => {
 
 const put = (w: World, change: ConfChange): void => {
   w.confState = after(w.confState, change)
-  const said = Buffer.from(change.context)
-  // As `configured` does with the entry; here without the entry's encoding.
-  const members = said.length === 0 ? [] : (JSON.parse(said.toString()) as { members: Member[] }).members
+  const context = Buffer.from(change.context)
+  // Mirrors `configured`, without encoding an entry.
+  const members =
+    context.length === 0 ? [] : (JSON.parse(context.toString()) as { members: Member[] }).members
   const before: Directory = {
     removed: w.directory.removed,
     members: [...w.directory.members.filter((m) => !members.some((n) => n.id === m.id)), ...members],
@@ -90,7 +91,7 @@ const cluster = (c: Case): World => {
   const members: Member[] = []
   const voters: number[] = []
   const learners: number[] = []
-  const who = new Map<number, Who>()
+  const who = new Map<number, MemberState>()
   const wishes = new Map<number, number>()
   let self = 0
   for (const [i, line] of c.input.split('\n').entries()) {
@@ -138,7 +139,7 @@ const cluster = (c: Case): World => {
   }
 }
 
-const say = (w: World, step: Step | null): string => {
+const describeStep = (w: World, step: Step | null): string => {
   if (step === null) return 'nothing to do'
   if (step.kind !== 'change')
     return `${step.kind}${step.kind === 'transfer' ? ` to ${nameOf(w.directory, step.to)}` : ''}: ${step.sentence}`
@@ -161,7 +162,7 @@ const say = (w: World, step: Step | null): string => {
 const numbersText = ({ directory: { members } }: World): string =>
   [...numbersOf(members)].map(([id, number]) => `${nameOf({ members, removed: [] }, id)}=${number}`).join(' ')
 
-const requestOf = (c: Case): Request => {
+const requestOf = (c: Case): MembershipRequest => {
   if (c.command === 'add')
     return {
       kind: 'add',
@@ -179,7 +180,7 @@ const requestOf = (c: Case): Request => {
 
 const FOLDER = new URL('testdata/', import.meta.url)
 for (const file of readdirSync(FOLDER))
-  test(`members: ${file}`, async () => {
+  test(`membership cases in ${file}`, async () => {
     let world: World | null = null
     await runCases(new URL(file, FOLDER), (c) => {
       if (c.command === 'cluster') {
@@ -194,7 +195,10 @@ for (const file of readdirSync(FOLDER))
         return 'ok'
       }
       if (c.command !== 'is')
-        return say(world, c.command === 'tend' ? tend(viewOf(world)) : decide(viewOf(world), requestOf(c)))
+        return describeStep(
+          world,
+          c.command === 'tend' ? planMembershipChange(viewOf(world)) : decide(viewOf(world), requestOf(c)),
+        )
       const member = world.directory.members.find((m) => String(m.id) === c.words[0] || m.name === c.words[0])
       const id = member?.id ?? Number(c.words[0])
       const lag = c.options.get('lag') ?? '0'
@@ -210,14 +214,17 @@ for (const file of readdirSync(FOLDER))
 
 type Act = readonly [what: number, a: number, b: number, lag: number, silentMs: number]
 
-/** A world of up to nine members in which anybody may ask anything and anybody may be silent. */
+/**
+ * Runs random requests and failures against a cluster with up to nine member names, calling `check` after
+ * each.
+ */
 const play = (acts: readonly Act[], check: (w: World, before: World, step: Step | null) => void): void => {
   const w: World = {
     self: 1,
     leads: true,
     leader: 1,
     confState: { voters: [1], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false },
-    directory: { ...NOBODY, members: [{ id: 1, name: 'r1', address: 'a:1' }] },
+    directory: { ...EMPTY_DIRECTORY, members: [{ id: 1, name: 'r1', address: 'a:1' }] },
     who: new Map(),
     max: 5,
     promotes: true,
@@ -238,16 +245,16 @@ const play = (acts: readonly Act[], check: (w: World, before: World, step: Step 
     else if (what === 3) step = decide(viewOf(w), { kind: 'demote', who: [pick(a), pick(b)] })
     else if (what === 4) step = decide(viewOf(w), { kind: 'remove', who: pick(a) })
     else if (what === 5) step = decide(viewOf(w), { kind: 'transfer', to: pick(a) })
-    else step = tend(viewOf(w))
+    else step = planMembershipChange(viewOf(w))
     if (step?.kind === 'transfer') w.self = w.leader = step.to
     if (step?.kind === 'change') put(w, step.change)
     check(w, before, step)
-    // Whoever leads no more as a voter hands over to one that does.
+    // A leader that is no longer a voter is replaced by one that is.
     if (!w.confState.voters.includes(w.self)) w.self = w.leader = w.confState.voters[0]!
   }
 }
 
-test('whatever is asked: an odd number, a living quorum, no ID twice, nobody gone before a successor', () => {
+test('every change keeps an odd number of voters and a live quorum, reuses no ID and drops at most two voters', () => {
   const act = fc.tuple(
     fc.integer({ min: 0, max: 9 }),
     fc.nat(20),
@@ -274,7 +281,7 @@ test('whatever is asked: an odd number, a living quorum, no ID twice, nobody gon
             assert.ok(w.confState.learners.includes(id), 'a newcomer learns first')
             used.add(id)
           }
-        // One change never takes more voters out than it leaves or brings in.
+        // One change reduces the number of voters by at most two.
         assert.ok(voters.length >= before.confState.voters.length - 2)
         assert.ok(w.directory.members.every((m) => m.name !== ''))
       })
@@ -284,7 +291,7 @@ test('whatever is asked: an odd number, a living quorum, no ID twice, nobody gon
   assert.ok(changes > 500, `${changes} changes: the property hardly looked`)
 })
 
-test('left to itself it comes to rest', () => {
+test('automatic changes converge', () => {
   const act = fc.tuple(
     fc.integer({ min: 0, max: 5 }),
     fc.nat(20),
@@ -294,9 +301,9 @@ test('left to itself it comes to rest', () => {
   )
   fc.assert(
     fc.property(fc.array(act, { maxLength: 30 }), (acts) => {
-      const rest = Array.from({ length: 12 }, (): Act => [6, 0, 0, 0, 100])
+      const idleSteps = Array.from({ length: 12 }, (): Act => [6, 0, 0, 0, 100])
       let last: Step | null = null
-      play([...acts, ...rest], (_w, _b, step) => {
+      play([...acts, ...idleSteps], (_w, _b, step) => {
         last = step
       })
       assert.notEqual((last as Step | null)?.kind, 'change')

@@ -1,20 +1,20 @@
-// Requests to change who is a member: what the next configuration change is, or why there is none. Pure; the
-// leader's shell (desk.ts) proposes what comes out, one change at a time. Refuses, each with a sentence that
-// says what happened and what to do: whatever would rest on an even number of voters, leave no quorum of live
-// ones, use an ID twice, or take a member out before its successor is in.
+// Turns a membership request into the next configuration change, or into a rejection that says what to do
+// instead. The logic is pure; desk.ts proposes the result. Rejects requests that would leave an even number
+// of voters or no live quorum, reuse an ID, or remove a member before its successor is ready.
 //
-// What is allowed on the way. A newcomer is a learner first, whoever it is. Voters change by odd numbers
-// only: two are promoted or demoted at once, or one for another, as one joint change in which both the old
-// and the new majority must agree, so three become five through {3 and 5}, never through four.
+// Every new member starts as a learner. The number of voters stays odd: members are promoted, demoted or
+// swapped in pairs, in one joint consensus change. Three voters thus become five without ever being four.
 
 import { addressOf, MAX_MEMBERS, type Member, nameOf } from './directory.ts'
-import { newcomersNumber } from './renumber.ts'
+import { numberForNewMember } from './renumber.ts'
 import {
+  addressChangeStep,
   alive,
   bestLeader,
   byName,
   caughtUp,
   changeTo,
+  checkQuorum,
   done,
   evenText,
   find,
@@ -22,45 +22,43 @@ import {
   isVoter,
   joint,
   lagText,
-  MOST_VOTERS,
+  MAX_VOTERS,
   memberOf,
-  moves,
   names,
   promotable,
-  quorumFault,
   refuse,
-  refuseForGood,
+  rejectPermanently,
   type Step,
   silenceText,
   type View,
   wait,
 } from './view.ts'
 
-export type Request =
-  /** A replica wants to become a member. `learner`: for ever. */
+export type MembershipRequest =
+  /** A replica asks to join. With `learner`, it stays a learner permanently. */
   | {
       readonly kind: 'add'
       readonly id: number
       readonly name: string
       readonly address: string
       readonly learner?: boolean
-      /** `--id`; absent: it was told none. */
+      /** The requested member number (`--id`), if any. */
       readonly number?: number
     }
   | { readonly kind: 'promote'; readonly who: readonly string[] }
   | { readonly kind: 'demote'; readonly who: readonly string[] }
   | { readonly kind: 'remove'; readonly who: string }
-  /** '' : whoever is best. */
+  /** If `to` is '', the best candidate is chosen. */
   | { readonly kind: 'transfer'; readonly to: string }
 
-/** What to do about a request, now. */
-export const decide = (v: View, request: Request): Step => {
+/** Returns the next step for a request. */
+export const decide = (v: View, request: MembershipRequest): Step => {
   if (!v.leads) return refuse(notLeading(v))
   if (joint(v.confState))
     return wait(
       'members are being changed already: a joint change is not through yet, so ask again in a moment',
     )
-  const stuck = quorumFault(v, v.confState.voters)
+  const stuck = checkQuorum(v, v.confState.voters)
   if (stuck !== null) return refuse(`no change of members can be agreed on: ${stuck}`)
   if (request.kind === 'add') return add(v, request)
   if (request.kind === 'transfer') return transfer(v, request.to)
@@ -68,7 +66,7 @@ export const decide = (v: View, request: Request): Step => {
   for (const text of request.kind === 'remove' ? [request.who] : request.who) {
     const id = find(v, text)
     if (typeof id === 'string') {
-      // Asked again, perhaps by somebody who did not hear the first answer.
+      // Removal is idempotent, because the client may have missed the first response.
       const gone = v.directory.removed.some((m) => m.name === text || String(m.id) === text)
       return request.kind === 'remove' && gone ? done(id) : refuse(id)
     }
@@ -80,12 +78,12 @@ export const decide = (v: View, request: Request): Step => {
 }
 
 export const notLeading = (v: View): string =>
-  askTheLeader(v.leader === 0 ? '' : nameOf(v.directory, v.leader), v.controlOf?.(v.leader) ?? '')
+  notLeaderMessage(v.leader === 0 ? '' : nameOf(v.directory, v.leader), v.controlOf?.(v.leader) ?? '')
 
 /**
- * What somebody is told who asks a replica that does not lead. `leader`: its name, '' while there is none.
+ * Returns the message that redirects a client to the leader. `leader` is its name, or '' if there is none.
  */
-export const askTheLeader = (leader: string, control: string): string => {
+export const notLeaderMessage = (leader: string, control: string): string => {
   if (leader === '') return 'nobody leads the cluster at the moment: ask again once a leader is elected'
   const where = control === '' ? 'through its own control API' : `through its control API at ${control}`
   return `this replica does not lead: ask ${leader} ${where}`
@@ -93,30 +91,32 @@ export const askTheLeader = (leader: string, control: string): string => {
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
 
-const add = (v: View, r: Extract<Request, { kind: 'add' }>): Step => {
+const add = (v: View, r: Extract<MembershipRequest, { kind: 'add' }>): Step => {
   if (!NAME.test(r.name))
-    return refuseForGood(`"${r.name}" is no name: letters, digits, dots, dashes and underscores, at most 63`)
+    return rejectPermanently(
+      `"${r.name}" is no name: letters, digits, dots, dashes and underscores, at most 63`,
+    )
   if (addressOf(r.address) === null)
-    return refuseForGood(
+    return rejectPermanently(
       `"${r.address}" is no address: host:port of the replica port is needed, which the others can reach`,
     )
   const gone = v.directory.removed.find((m) => m.id === r.id)
   if (gone !== undefined)
-    return refuseForGood(
+    return rejectPermanently(
       `member ${r.id} ("${gone.name}") was removed by entry ${gone.index}, and an ID is never used again: delete the data ` +
         'directory of that replica and start it with --join, then it comes back as a new member',
     )
-  const called = newcomersNumber(v, r.name, r.number ?? 0)
-  if (typeof called === 'string') return refuseForGood(called)
+  const numberField = numberForNewMember(v, r.name, r.number ?? 0)
+  if (typeof numberField === 'string') return rejectPermanently(numberField)
   const member: Member = {
     id: r.id,
     name: r.name,
     address: r.address,
     ...(r.learner === true ? { learner: true } : {}),
-    ...called,
+    ...numberField,
   }
   const known = v.directory.members.find((m) => m.id === r.id)
-  if (known !== undefined) return again(v, known, member)
+  if (known !== undefined) return rejoin(v, known, member)
   const other = v.directory.members.find(
     (m) => m.name !== r.name && m.address === r.address && alive(v, m.id),
   )
@@ -124,20 +124,20 @@ const add = (v: View, r: Extract<Request, { kind: 'add' }>): Step => {
     return refuse(
       `${r.address} is the address of ${other.name}, which is alive: give ${r.name} one of its own`,
     )
-  return newcomer(v, member)
+  return addNewMember(v, member)
 }
 
-/** Asked twice, or a member that has moved. */
-const again = (v: View, known: Member, said: Member): Step => {
-  if (known.name !== said.name)
-    return refuseForGood(
-      `member ${said.id} is called "${known.name}", not "${said.name}": start it with --name ${known.name}`,
+/** Handles a repeated join request, which updates the member's address if it has changed. */
+const rejoin = (v: View, known: Member, requested: Member): Step => {
+  if (known.name !== requested.name)
+    return rejectPermanently(
+      `member ${requested.id} is called "${known.name}", not "${requested.name}": start it with --name ${known.name}`,
     )
-  if (known.address === said.address) return done(`${known.name} is a member already`)
-  return moves(v, known, said.address)
+  if (known.address === requested.address) return done(`${known.name} is a member already`)
+  return addressChangeStep(v, known, requested.address)
 }
 
-const newcomer = (v: View, member: Member): Step => {
+const addNewMember = (v: View, member: Member): Step => {
   const { voters, learners } = v.confState
   const same = v.directory.members.filter((m) => m.name === member.name)
   const living = same.find((m) => alive(v, m.id))
@@ -146,8 +146,7 @@ const newcomer = (v: View, member: Member): Step => {
       `a member called ${member.name} is alive at ${living.address || 'an unknown address'} (member ${living.id}): choose ` +
         `another --name, or, if this replica is to replace it, stop that one first`,
     )
-  // Learners of that name hold no vote: they make room at once. A voter keeps its place until the newcomer
-  // can take it.
+  // Learners with the same name are removed immediately. A voter stays until the new member can replace it.
   const stale = same.filter((m) => isLearner(v, m.id)).map((m) => m.id)
   const lost = same.find((m) => isVoter(v, m.id))
   if (v.directory.members.length - stale.length >= MAX_MEMBERS)
@@ -171,11 +170,11 @@ const promote = (v: View, ids: readonly number[]): Step => {
       return refuse(
         `${lagText(v, id)}: a voter that has not caught up would hold the others up. Promote it later`,
       )
-  // The newcomer under a lost voter's name takes that one's place.
-  const replaced = wanted.flatMap((id) => lostTwins(v, id))
+  // A learner with the name of a lost voter replaces that voter.
+  const replaced = wanted.flatMap((id) => lostVotersWithSameName(v, id))
   const voters = [...v.confState.voters.filter((id) => !replaced.includes(id)), ...wanted]
-  if (voters.length > MOST_VOTERS)
-    return refuse(`${voters.length} voters: ${MOST_VOTERS} are the most, more only make every change slower`)
+  if (voters.length > MAX_VOTERS)
+    return refuse(`${voters.length} voters: ${MAX_VOTERS} are the most, more only make every change slower`)
   if (voters.length % 2 === 0) return refuse(evenPromotion(v, voters, wanted))
   return change(
     v,
@@ -186,17 +185,17 @@ const promote = (v: View, ids: readonly number[]): Step => {
   )
 }
 
-const lostTwins = (v: View, id: number): number[] =>
+const lostVotersWithSameName = (v: View, id: number): number[] =>
   v.confState.voters.filter((o) => memberOf(v, o).name === memberOf(v, id).name && !alive(v, o))
 
 const evenPromotion = (v: View, voters: readonly number[], wanted: readonly number[]): string => {
   const others = promotable(v).filter((id) => !wanted.includes(id))
   const first = others[0]
-  const way =
+  const advice =
     first === undefined
       ? 'start another replica with --join and promote both at once'
       : `promote a second one with it: skep ctl promote ${names(v, [...wanted, first]).replaceAll(',', '')}`
-  return `${evenText(voters.length)}: ${way}`
+  return `${evenText(voters.length)}: ${advice}`
 }
 
 const demote = (v: View, ids: readonly number[]): Step => {
@@ -208,9 +207,9 @@ const demote = (v: View, ids: readonly number[]): Step => {
     return refuse(
       `${evenText(voters.length)}: ` + `demote another one with it (of ${names(v, byName(v, voters))})`,
     )
-  if (wanted.includes(v.self)) return handOver(v, voters, 'demoted')
-  const told = wanted.map((id) => ({ ...memberOf(v, id), learner: true }))
-  return change(v, voters, told, [], `${names(v, wanted)} ${verb(wanted, 'learns', 'learn')} only`)
+  if (wanted.includes(v.self)) return transferAway(v, voters, 'demoted')
+  const records = wanted.map((id) => ({ ...memberOf(v, id), learner: true }))
+  return change(v, voters, records, [], `${names(v, wanted)} ${verb(wanted, 'learns', 'learn')} only`)
 }
 
 const remove = (v: View, id: number): Step => {
@@ -222,24 +221,24 @@ const remove = (v: View, id: number): Step => {
     )
   if (isLearner(v, id)) return change(v, voters, [], [id], `${name} is removed`)
   const left = voters.filter((o) => o !== id)
-  if (left.length === 0) return succeedLast(v, id)
-  if (id === v.self) return handOver(v, left, 'removed')
+  if (left.length === 0) return replaceLastVoter(v, id)
+  if (id === v.self) return transferAway(v, left, 'removed')
   if (left.length % 2 === 1) return change(v, left, [], [id], `${name} is removed`)
-  const heir = promotable(v)[0]
-  if (heir !== undefined)
+  const successor = promotable(v)[0]
+  if (successor !== undefined)
     return change(
       v,
-      [...left, heir],
-      unflagged(v, [heir]),
+      [...left, successor],
+      unflagged(v, [successor]),
       [id],
-      `${name} is removed, and ${nameOf(v.directory, heir)} votes in its place`,
+      `${name} is removed, and ${nameOf(v.directory, successor)} votes in its place`,
     )
-  // Nobody takes its place: another voter steps back, a dead one first.
-  const back = byName(
+  // No learner can replace it, so demote another voter, preferably a dead one.
+  const candidates = byName(
     v,
     left.filter((o) => o !== v.self),
   ).sort((a, b) => Number(alive(v, a)) - Number(alive(v, b)))
-  const spare = back.filter((o) => alive(v, o) === alive(v, back[0]!)).at(-1)!
+  const spare = candidates.filter((o) => alive(v, o) === alive(v, candidates[0]!)).at(-1)!
   const rest = left.filter((o) => o !== spare)
   return change(
     v,
@@ -251,26 +250,26 @@ const remove = (v: View, id: number): Step => {
   )
 }
 
-/** The only voter goes: a learner takes its place in the same change, for nobody could lead meanwhile. */
-const succeedLast = (v: View, id: number): Step => {
-  const heir = promotable(v)[0]
+/** Removes the only voter. A learner must be promoted in the same change, or no member could lead. */
+const replaceLastVoter = (v: View, id: number): Step => {
+  const successor = promotable(v)[0]
   const name = nameOf(v.directory, id)
-  if (heir === undefined)
+  if (successor === undefined)
     return refuse(
       `${name} is the only voter and no learner has caught up: without it the cluster would be lost. ` +
         'Wait until one has (skep ctl members), or promote one first',
     )
   return change(
     v,
-    [heir],
-    unflagged(v, [heir]),
+    [successor],
+    unflagged(v, [successor]),
     [id],
-    `${name} is removed, and ${nameOf(v.directory, heir)} votes in its place`,
+    `${name} is removed, and ${nameOf(v.directory, successor)} votes in its place`,
   )
 }
 
 const transfer = (v: View, to: string): Step => {
-  if (to === '') return handOver(v, v.confState.voters, '')
+  if (to === '') return transferAway(v, v.confState.voters, '')
   const id = find(v, to)
   if (typeof id === 'string') return refuse(id)
   if (id === v.self) return done(`${nameOf(v.directory, id)} leads already`)
@@ -283,9 +282,10 @@ const transfer = (v: View, to: string): Step => {
 }
 
 /**
- * This replica leads and is to do so no more: first of all somebody else has to. `fate`: what comes after.
+ * Returns a leadership transfer to the best voter in `among`. The last argument names what happens to this
+ * replica afterwards, for the message.
  */
-const handOver = (v: View, among: readonly number[], fate: string): Step => {
+const transferAway = (v: View, among: readonly number[], nextAction: string): Step => {
   const to = bestLeader(v, among)
   if (v.confState.voters.length === 1)
     return refuse(`${nameOf(v.directory, v.self)} is the only voter: nobody else can lead`)
@@ -299,28 +299,31 @@ const handOver = (v: View, among: readonly number[], fate: string): Step => {
           .map((id) => lagText(v, id))
           .join(', '),
     )
-  const then = fate === '' ? '' : ` before ${nameOf(v.directory, v.self)} is ${fate}`
+  const then = nextAction === '' ? '' : ` before ${nameOf(v.directory, v.self)} is ${nextAction}`
   return { kind: 'transfer', to, sentence: `leadership moves to ${nameOf(v.directory, to)}${then}` }
 }
 
-/** To these voters; whoever else is left over learns, but for `gone`. Refused without a quorum. */
+/**
+ * Returns the change to these voters. All other members become learners, except those in `gone`. Rejects the
+ * change if it would have no live quorum.
+ */
 const change = (
   v: View,
   voters: readonly number[],
-  told: readonly Member[],
+  records: readonly Member[],
   gone: readonly number[],
   sentence: string,
 ): Step => {
-  const fault = quorumFault(v, voters)
-  if (fault !== null) return refuse(fault)
+  const quorumError = checkQuorum(v, voters)
+  if (quorumError !== null) return refuse(quorumError)
   const { confState } = v
   const learners = [...confState.voters, ...confState.learners].filter(
     (id) => !voters.includes(id) && !gone.includes(id),
   )
-  return { kind: 'change', change: changeTo(v, voters, learners, told), sentence }
+  return { kind: 'change', change: changeTo(v, voters, learners, records), sentence }
 }
 
-/** Records of members that are to vote: nobody wants them as learners any more. */
+/** Returns the records of members to be promoted, with their permanent-learner flag cleared. */
 const unflagged = (v: View, ids: readonly number[]): Member[] =>
   ids
     .map((id) => memberOf(v, id))

@@ -1,50 +1,53 @@
-// What a decision about members sees, and the arithmetic of it: who is alive, who has caught up, what a
-// configuration would bear. Pure. Refuses: to decide; requests.ts (on request) and plan.ts (by itself) do.
+// The cluster state that membership decisions are based on, with pure helpers for liveness, replication lag
+// and quorum. requests.ts and plan.ts make the decisions.
 
 import type { ConfChange, ConfChangeStep, ConfState, Progress } from '@skep/raft'
 import type { Member as Served } from '../member.ts'
 import { type Directory, encodeContext, type Member, nameOf } from './directory.ts'
 import { numbersOf } from './numbers.ts'
 
-/** Everything the leader knows when it is asked. On others only `self`, `leader` and `directory` count. */
+/**
+ * The leader's view of the cluster. On other members, only `self`, `leader` and `directory` are meaningful.
+ */
 export type View = {
   readonly self: number
   readonly leads: boolean
-  /** 0: none known. */
+  /** The leader's ID, or 0 if it is unknown. */
   readonly leader: number
   readonly confState: ConfState
   readonly directory: Directory
   readonly lastIndex: number
-  /** `Replica.progress()`: the members as Raft's leader sees them. */
+  /** Replication progress of each member, from `Replica.progress()`. */
   readonly progress: readonly Progress[]
-  /** Since anything of a member was heard, milliseconds; absent: nothing yet. */
+  /** Time since each member's last frame. Members that were never heard from are absent. */
   readonly heardMsAgo: ReadonlyMap<number, number>
-  /** Keepalive x missed: silent for longer is dead. */
+  /** A member that is silent for longer is considered dead. Equals the keepalive interval times `missed`. */
   readonly deadAfterMs: number
   /**
-   * Most voters that learners are promoted to by themselves; more is refused in any case above MOST_VOTERS.
+   * Learners are promoted automatically up to this many voters. Explicit promotions are subject only to the
+   * hard limit below.
    */
   readonly maxVoters: number
-  /** False: only on request (say, an operator decides). */
+  /** If false, members are promoted only on request, for example by the operator. */
   readonly promotes: boolean
-  /** Members that say they are elsewhere than the directory has them. */
+  /** Members that advertise an address other than the one in the directory. */
   readonly moved?: readonly { readonly id: number; readonly address: string }[]
-  /** Numbers that members were told to have (--id), by ID; absent: the cluster's level has no numbers. */
+  /** Requested member numbers (`--id`) by ID. Absent if the cluster version does not support numbers. */
   readonly wishes?: ReadonlyMap<number, number>
-  /** host:port of a member's control API; '': not known. */
+  /** Returns the host:port of a member's control API, or '' if it is unknown. */
   readonly controlOf?: (id: number) => string
 }
 
-/** The part of it that comes from the member itself. */
-export const seenBy = (
+/** Returns the fields of a View that come from the member's own state. */
+export const viewFromMember = (
   { replica, peers }: Pick<Served<unknown>, 'replica' | 'peers'>,
   directory: Directory,
   nowMs: number,
 ): Pick<View, 'leads' | 'leader' | 'confState' | 'directory' | 'lastIndex' | 'progress' | 'heardMsAgo'> => {
   const heardMsAgo = new Map<number, number>()
   for (const { id } of directory.members) {
-    const news = peers.of(id)
-    if (news !== null) heardMsAgo.set(id, nowMs - news.heardMs)
+    const peerState = peers.of(id)
+    if (peerState !== null) heardMsAgo.set(id, nowMs - peerState.heardMs)
   }
   return {
     ...{ directory, heardMsAgo, leads: replica.leads, confState: replica.confState },
@@ -52,35 +55,38 @@ export const seenBy = (
   }
 }
 
-/** Votes only cost latency: seven voters bear the loss of three. */
-export const MOST_VOTERS = 7
-/** A learner has caught up when it lacks at most this many entries: it has them within an instant. */
+/** Maximum number of voters. Seven tolerate three failures, and more would only add latency. */
+export const MAX_VOTERS = 7
+/** Maximum lag, in entries, at which a member counts as caught up. */
 export const CAUGHT_UP_ENTRIES = 256
 
-/** What comes of a request, or of a look at how things stand. */
+/** The result of a membership request or of automatic planning. */
 export type Step =
   | {
       readonly kind: 'change'
       readonly change: ConfChange
-      /** Told when it is committed. */
+      /** Message to report once the change is committed. */
       readonly sentence: string
     }
-  /** Leadership has to move first; then ask again, there. */
+  /** Leadership must be transferred first. The request must then be repeated on the new leader. */
   | { readonly kind: 'transfer'; readonly to: number; readonly sentence: string }
-  /** It is so already. */
+  /** The requested state already holds. */
   | { readonly kind: 'done'; readonly sentence: string }
-  /** Not now; the same request may be fine soon. */
+  /** The request cannot run now, but a retry may succeed soon. */
   | { readonly kind: 'wait'; readonly sentence: string }
-  /** `final`: asking again changes nothing. */
+  /** The request is rejected. If `final` is true, a retry can never succeed. */
   | { readonly kind: 'refused'; readonly sentence: string; readonly final?: boolean }
 
 export const refuse = (sentence: string): Step => ({ kind: 'refused', sentence })
-export const refuseForGood = (sentence: string): Step => ({ kind: 'refused', sentence, final: true })
+export const rejectPermanently = (sentence: string): Step => ({ kind: 'refused', sentence, final: true })
 export const wait = (sentence: string): Step => ({ kind: 'wait', sentence })
 export const done = (sentence: string): Step => ({ kind: 'done', sentence })
 
-/** A step that changes nobody's vote: the entry is for its context, which has the directory follow. */
-export const moves = (v: View, known: Member, address: string): Step => {
+/**
+ * Returns a change that updates a member's address. It changes no role and only carries the new record in its
+ * context.
+ */
+export const addressChangeStep = (v: View, known: Member, address: string): Step => {
   const type = isVoter(v, known.id) ? 'add-voter' : 'add-learner'
   const context = encodeContext([{ ...known, address }])
   return {
@@ -95,11 +101,11 @@ export const joint = (c: ConfState): boolean => c.votersOutgoing.length > 0
 export const isVoter = (v: View, id: number): boolean => v.confState.voters.includes(id)
 export const isLearner = (v: View, id: number): boolean => v.confState.learners.includes(id)
 
-/** Answers keepalives: this one does, as long as it leads. */
+/** Returns true if the member is this one or was heard within `deadAfterMs`. */
 export const alive = (v: View, id: number): boolean =>
   id === v.self || (v.heardMsAgo.get(id) ?? Number.POSITIVE_INFINITY) <= v.deadAfterMs
 
-/** Entries it lacks; null: nobody knows yet. */
+/** Returns the number of entries that a member lacks, or null if that is not known yet. */
 const lagOf = (v: View, id: number): number | null => {
   if (id === v.self) return 0
   const p = v.progress.find((x) => x.id === id)
@@ -109,7 +115,7 @@ const lagOf = (v: View, id: number): number | null => {
 export const caughtUp = (v: View, id: number): boolean =>
   alive(v, id) && (lagOf(v, id) ?? Number.POSITIVE_INFINITY) <= CAUGHT_UP_ENTRIES
 
-/** How far it is, for people. */
+/** Describes a member's replication state for a message. */
 export const lagText = (v: View, id: number): string => {
   if (!alive(v, id)) return `${nameOf(v.directory, id)} does not answer (${silenceText(v, id)})`
   const lag = lagOf(v, id)
@@ -136,7 +142,10 @@ export const byName = (v: View, ids: readonly number[]): number[] =>
 export const memberOf = (v: View, id: number): Member =>
   v.directory.members.find((m) => m.id === id) ?? { id, name: '', address: '' }
 
-/** The member that a name, its number or its whole ID means; a sentence when it means none or several. */
+/**
+ * Resolves a name, member number or full ID to a member ID. Returns an error message if there is no unique
+ * match.
+ */
 export const find = (v: View, text: string): number | string => {
   const named = v.directory.members.filter((m) => m.name === text)
   if (named.length === 1) return named[0]!.id
@@ -144,8 +153,8 @@ export const find = (v: View, text: string): number | string => {
     return `${named.length} members are called ${text} (${named.map((m) => m.id).join(', ')}): name one by its whole ID`
   const numbered = v.directory.members.find((m) => String(m.id) === text)
   if (numbered !== undefined) return numbered.id
-  const called = [...numbersOf(v.directory.members)].filter(([, number]) => String(number) === text)
-  if (called.length === 1) return called[0]![0]
+  const byNumber = [...numbersOf(v.directory.members)].filter(([, number]) => String(number) === text)
+  if (byNumber.length === 1) return byNumber[0]![0]
   const gone = v.directory.removed.find((m) => m.name === text || String(m.id) === text)
   if (gone !== undefined) return `${text} was removed already`
   return `there is no member ${text}; members are ${names(
@@ -159,12 +168,12 @@ export const find = (v: View, text: string): number | string => {
 
 export const majority = (voters: number): number => Math.floor(voters / 2) + 1
 
-/** Why no configuration is to rest on an even number. */
+/** Returns the explanation of why an even number of voters is not allowed. */
 export const evenText = (voters: number): string =>
   `${voters} voters bear no more losses than ${voters - 1}, and a tie among them decides nothing`
 
-/** Null, or why a configuration of these voters would have no quorum. */
-export const quorumFault = (v: View, voters: readonly number[]): string | null => {
+/** Returns an error message if these voters have no live quorum, otherwise null. */
+export const checkQuorum = (v: View, voters: readonly number[]): string | null => {
   const dead = voters.filter((id) => !alive(v, id))
   const live = voters.length - dead.length
   const need = majority(voters.length)
@@ -176,39 +185,42 @@ export const quorumFault = (v: View, voters: readonly number[]): string | null =
 }
 
 /**
- * The change that leads to these voters and learners, in one step or a joint one. A joint configuration is
- * left by a leader that stays (plan.ts): one that goes could die as the only one who knows that it was left,
- * with entries that keep those who stay from being elected.
+ * Builds the simple or joint change that results in these voters and learners. A joint configuration is left
+ * explicitly, by a leader that remains a voter (see plan.ts). An outgoing leader could crash as the only
+ * member that knows it has ended, holding entries that block the election of the remaining voters.
  */
 export const changeTo = (
   v: View,
   voters: readonly number[],
   learners: readonly number[],
-  told: readonly Member[] = [],
+  records: readonly Member[] = [],
 ): ConfChange => {
   const steps: ConfChangeStep[] = []
   for (const id of voters) if (!isVoter(v, id)) steps.push({ type: 'add-voter', id })
   for (const id of learners) if (!isLearner(v, id)) steps.push({ type: 'add-learner', id })
   for (const id of [...v.confState.voters, ...v.confState.learners])
     if (!voters.includes(id) && !learners.includes(id)) steps.push({ type: 'remove', id })
-  const context = told.length === 0 ? new Uint8Array() : encodeContext(told)
+  const context = records.length === 0 ? new Uint8Array() : encodeContext(records)
   return { steps, transition: steps.length > 1 ? 'joint-explicit' : 'auto', context }
 }
 
-/** Who could lead: a voter (of `among`) that is alive and has caught up; the highest ID of them. */
+/**
+ * Returns the live, caught-up voter in `among` with the highest ID, excluding this member. Returns null if
+ * there is none.
+ */
 export const bestLeader = (v: View, among: readonly number[]): number | null =>
   among.filter((id) => id !== v.self && isVoter(v, id) && caughtUp(v, id)).sort((a, b) => b - a)[0] ?? null
 
-/** Learners that may be promoted without being asked for, by name. */
+/** Returns the learners that are eligible for automatic promotion, sorted by name. */
 export const promotable = (v: View): number[] =>
   byName(
     v,
     v.confState.learners.filter((id) => {
       const m = memberOf(v, id)
-      const twin = v.directory.members.some((o) => o.id !== id && o.name === m.name && m.name !== '')
-      return m.learner !== true && !twin && caughtUp(v, id)
+      const hasSameName = v.directory.members.some((o) => o.id !== id && o.name === m.name && m.name !== '')
+      return m.learner !== true && !hasSameName && caughtUp(v, id)
     }),
   )
 
-/** The largest odd number up to `n`, at least 1. */
+/** Returns the largest odd number up to `n`, at least 1. */
 export const oddUpTo = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)

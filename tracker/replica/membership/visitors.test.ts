@@ -1,9 +1,9 @@
-// Who is let in and answered by a member that has not heard of it.
+// Tests how a lagging member admits and dials members that are not in its directory yet.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { admission, type Directory } from './directory.ts'
-import { MOST_VISITORS, Visitors } from './visitors.ts'
+import { MAX_UNKNOWN_MEMBERS, UnknownMembers } from './visitors.ts'
 
 const directory: Directory = {
   members: [
@@ -14,45 +14,45 @@ const directory: Directory = {
 } as unknown as Directory
 const conf = { voters: [1, 2], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false }
 
-test('a member that lags lets in whoever came later, and knows where to answer', () => {
-  const visitors = new Visitors()
+test('a lagging member admits a member that joined later and learns its address', () => {
+  const unknownMembers = new UnknownMembers()
   const hello = { from: 3, name: 'r2', address: 'h2:5560' }
   assert.equal(admission(directory, conf, 7, hello), null)
-  assert.equal(visitors.came(directory, hello), true)
+  assert.equal(unknownMembers.came(directory, hello), true)
   assert.deepEqual(
-    visitors.peers(directory, 1).map((p) => [p.id, p.address.host]),
+    unknownMembers.peers(directory, 1).map((p) => [p.id, p.address.host]),
     [
       [2, 'h1'],
       [3, 'h2'],
     ],
   )
-  assert.equal(visitors.came(directory, hello), false)
-  // It has moved: where it says it is now counts.
-  assert.equal(visitors.came(directory, { ...hello, address: 'h4:5560' }), true)
-  assert.equal(visitors.peers(directory, 1)[1]!.address.host, 'h4')
+  assert.equal(unknownMembers.came(directory, hello), false)
+  // The latest advertised address replaces the earlier one.
+  assert.equal(unknownMembers.came(directory, { ...hello, address: 'h4:5560' }), true)
+  assert.equal(unknownMembers.peers(directory, 1)[1]!.address.host, 'h4')
 })
 
-test('who was removed, or does not say where it is, stays outside', () => {
+test('removed members, and unknown members without an address, are rejected', () => {
   assert.equal(
     admission(directory, conf, 7, { from: 9, name: 'r9', address: 'h9:1' })?.code,
     'removed member',
   )
   assert.equal(admission(directory, conf, 7, { from: 3, name: 'r2' })?.code, 'unknown member')
-  assert.equal(new Visitors().came(directory, { from: 3, name: 'r2', address: '' }), false)
+  assert.equal(new UnknownMembers().came(directory, { from: 3, name: 'r2', address: '' }), false)
 })
 
-test('what the log says replaces what a visitor said, and only a few are remembered', () => {
-  const visitors = new Visitors()
-  visitors.came(directory, { from: 3, name: 'r2', address: 'h2:5560' })
+test('the directory overrides an advertised address, and the number of unknown members is bounded', () => {
+  const unknownMembers = new UnknownMembers()
+  unknownMembers.came(directory, { from: 3, name: 'r2', address: 'h2:5560' })
   const later = {
     ...directory,
     members: [...directory.members, { id: 3, name: 'r2', address: 'elsewhere:1' }],
   }
   assert.deepEqual(
-    visitors.peers(later as unknown as Directory, 1).map((p) => p.address.host),
+    unknownMembers.peers(later as unknown as Directory, 1).map((p) => p.address.host),
     ['h1', 'elsewhere'],
   )
-  for (let id = 10; id < 10 + 2 * MOST_VISITORS; id++)
-    visitors.came(directory, { from: id, name: `x${id}`, address: `h${id}:1` })
-  assert.equal(visitors.peers(directory, 1).length, 1 + MOST_VISITORS)
+  for (let id = 10; id < 10 + 2 * MAX_UNKNOWN_MEMBERS; id++)
+    unknownMembers.came(directory, { from: id, name: `x${id}`, address: `h${id}:1` })
+  assert.equal(unknownMembers.peers(directory, 1).length, 1 + MAX_UNKNOWN_MEMBERS)
 })

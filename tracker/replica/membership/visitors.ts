@@ -1,20 +1,19 @@
-// Members that this replica has not heard of yet. Whoever was away while the cluster grew knows only those of
-// then, and one of the new ones may lead now: it is let in on the word of the network key and the cluster's
-// ID, and answered at the address that it gives. Raft knows what to do with messages of members it has not
-// heard of. Refuses: whom the log says were removed, and to remember more than a few: the log, or a snapshot,
-// soon tells.
+// Tracks authenticated members that are not in this replica's directory yet. A replica that was down while
+// the cluster grew may not know the current leader, so it admits unknown members of its cluster and dials
+// their advertised addresses. Raft tolerates messages from unknown members. Only a few are kept, because the
+// log or a snapshot soon supplies the real directory.
 
 import type { Hello } from '../transport/frame-body.ts'
 import type { Peer } from '../transport/transport.ts'
 import { addressOf, type Directory, peersOf } from './directory.ts'
 
-/** Strangers remembered at once; the oldest goes first. */
-export const MOST_VISITORS = 8
+/** Maximum number of unknown members. The oldest is evicted first. */
+export const MAX_UNKNOWN_MEMBERS = 8
 
-export class Visitors {
+export class UnknownMembers {
   private readonly known = new Map<number, Peer>()
 
-  /** Somebody was let in. True: `peers` are others now. */
+  /** Records an admitted connection. Returns true if the result of `peers` has changed. */
   came(directory: Directory, hello: Pick<Hello, 'from' | 'name' | 'address'>): boolean {
     const { from: id, name } = hello
     if (directory.members.some((m) => m.id === id)) return false
@@ -24,11 +23,11 @@ export class Visitors {
     if (old !== undefined && old.host === address.host && old.port === address.port) return false
     this.known.delete(id)
     this.known.set(id, { id, name, address })
-    for (const first of this.known.keys()) if (this.known.size > MOST_VISITORS) this.known.delete(first)
+    for (const first of this.known.keys()) if (this.known.size > MAX_UNKNOWN_MEMBERS) this.known.delete(first)
     return true
   }
 
-  /** Whom to dial: the members, and those who came before this replica has heard of them. */
+  /** Returns the peers to dial: the directory's members and the unknown ones. */
   peers(directory: Directory, self: number): Peer[] {
     for (const { id } of [...directory.members, ...directory.removed]) this.known.delete(id)
     return [...peersOf(directory, self), ...this.known.values()]

@@ -1,78 +1,87 @@
-// Where members say they are, as far as that is not where the directory has them: a replica that was started
-// with another port or address tells so when it dials, whom it met tells the others, and the leader has the
-// directory follow (plan.ts). Until then it is dialled at both places. Each word is that of one start: it
-// counts once the start does, by the leader's judgement (lives.ts), for whoever met it may have met a copy.
-// Refuses: to remember more than a few starts of each member.
+// Tracks advertised addresses that differ from the directory. A replica that restarts at a new address
+// advertises it when it connects, its peers pass it on, and the leader updates the directory (see plan.ts).
+// Until then both addresses are dialed. Each address belongs to one incarnation and is trusted once the
+// leader confirms that incarnation (see lives.ts), because it might come from a copy.
 
 import { addressOf, type Directory, MAX_MEMBERS } from './directory.ts'
 
-export type Whereabout = {
+export type AdvertisedAddress = {
   readonly id: number
   /** `host:port`. */
   readonly address: string
-  /** The start of that member which said so. */
+  /** The incarnation that advertised the address. */
   readonly incarnation: number
-  /** What tells that start from others; absent: version 0.1.0. */
+  /** The incarnation's unique nonce. Absent from version 0.1.0. */
   readonly nonce?: string
-  /** It has dialled this member itself. */
+  /** True if that incarnation connected to this member directly. */
   readonly seen?: boolean
 }
 
-/** `open`: no leader has spoken of that start yet. `past`: another one counts. */
-export type Standing = 'counts' | 'open' | 'past'
+/**
+ * State of an incarnation: current (`counts`), not yet confirmed by a leader (`open`), or superseded
+ * (`past`).
+ */
+export type IncarnationState = 'counts' | 'open' | 'past'
 
-/** Starts remembered of each member. */
-const MOST_STARTS = 3
+/** Maximum number of incarnations kept per member. */
+const MAX_INCARNATIONS = 3
 
-export class Whereabouts {
-  private readonly standing: (said: Whereabout) => Standing
-  private readonly said = new Map<number, Whereabout[]>()
+export class AdvertisedAddresses {
+  private readonly stateOf: (advertised: AdvertisedAddress) => IncarnationState
+  private readonly advertised = new Map<number, AdvertisedAddress[]>()
 
-  constructor(standing: (said: Whereabout) => Standing) {
-    this.standing = standing
+  constructor(stateOf: (advertised: AdvertisedAddress) => IncarnationState) {
+    this.stateOf = stateOf
   }
 
-  /** The first word of each start stays; whether it was seen may follow. */
-  hear(directory: Directory, said: Whereabout): void {
-    const member = directory.members.find((m) => m.id === said.id)
-    if (member === undefined || addressOf(said.address) === null) return
-    const before = this.said.get(said.id) ?? []
-    const same = before.find((w) => w.nonce === said.nonce)
-    const stays = same !== undefined && same.incarnation >= said.incarnation
-    if (stays && (same.seen === said.seen || same.address !== said.address)) return
-    const word = stays ? { ...same, seen: true } : said
+  /** Records an advertised address. An incarnation's first address is kept; only `seen` can be set later. */
+  hear(directory: Directory, advertised: AdvertisedAddress): void {
+    const member = directory.members.find((m) => m.id === advertised.id)
+    if (member === undefined || addressOf(advertised.address) === null) return
+    const before = this.advertised.get(advertised.id) ?? []
+    const same = before.find((w) => w.nonce === advertised.nonce)
+    const stays = same !== undefined && same.incarnation >= advertised.incarnation
+    if (stays && (same.seen === advertised.seen || same.address !== advertised.address)) return
+    const record = stays ? { ...same, seen: true } : advertised
     const others = before.filter((w) => w !== same)
-    this.said.set(said.id, this.inOrder([word, ...others]).slice(0, MOST_STARTS))
-    for (const id of this.said.keys()) if (this.said.size > MAX_MEMBERS) this.said.delete(id)
+    this.advertised.set(advertised.id, this.inOrder([record, ...others]).slice(0, MAX_INCARNATIONS))
+    for (const id of this.advertised.keys())
+      if (this.advertised.size > MAX_MEMBERS) this.advertised.delete(id)
   }
 
-  /** First whose word is worth most. */
-  private inOrder(starts: readonly Whereabout[]): Whereabout[] {
-    const worth = (w: Whereabout): number => ['past', 'open', 'counts'].indexOf(this.standing(w))
-    return starts.toSorted((a, b) => worth(b) - worth(a) || b.incarnation - a.incarnation)
+  /** Sorts by incarnation state, the current one first, then by descending incarnation. */
+  private inOrder(starts: readonly AdvertisedAddress[]): AdvertisedAddress[] {
+    const rank = (w: AdvertisedAddress): number => ['past', 'open', 'counts'].indexOf(this.stateOf(w))
+    return starts.toSorted((a, b) => rank(b) - rank(a) || b.incarnation - a.incarnation)
   }
 
   /**
-   * Who is elsewhere than the directory says, as others may be told. `leader`: who judges starts; 0: nobody,
-   * and those that nobody has judged must find each other. So must those who follow one of them.
+   * Returns the addresses that differ from the directory and may be passed on. Unconfirmed incarnations are
+   * included if there is no leader (`leader` is 0) or they belong to the leader, because members could not
+   * find each other otherwise.
    */
-  moved(directory: Directory, leader: number): Whereabout[] {
+  moved(directory: Directory, leader: number): AdvertisedAddress[] {
     return this.elsewhere(directory, leader, false)
   }
 
-  /** Where else to dial: whoever came here and was let in is answered, judged or not. */
-  dialled(directory: Directory, leader: number): Whereabout[] {
+  /**
+   * Returns the extra addresses to dial. Unlike `moved`, it includes unconfirmed incarnations that connected
+   * directly.
+   */
+  dialled(directory: Directory, leader: number): AdvertisedAddress[] {
     return this.elsewhere(directory, leader, true)
   }
 
-  /** Of a member: where the start that counts is, then where a newer one is that may be used. */
-  private elsewhere(directory: Directory, leader: number, seen: boolean): Whereabout[] {
+  /** Returns, per member, the address of the current incarnation, then that of a usable unconfirmed one. */
+  private elsewhere(directory: Directory, leader: number, seen: boolean): AdvertisedAddress[] {
     return directory.members.flatMap(({ id, address }) => {
-      const starts = this.inOrder(this.said.get(id) ?? [])
-      const counts = starts.find((w) => this.standing(w) === 'counts')
-      const unjudged = leader === 0 || leader === id
-      const open = starts.find((w) => this.standing(w) === 'open' && (unjudged || (seen && w.seen === true)))
-      return [counts, open].filter((w) => w !== undefined && w.address !== address) as Whereabout[]
+      const starts = this.inOrder(this.advertised.get(id) ?? [])
+      const current = starts.find((w) => this.stateOf(w) === 'counts')
+      const allowUnconfirmed = leader === 0 || leader === id
+      const open = starts.find(
+        (w) => this.stateOf(w) === 'open' && (allowUnconfirmed || (seen && w.seen === true)),
+      )
+      return [current, open].filter((w) => w !== undefined && w.address !== address) as AdvertisedAddress[]
     })
   }
 }

@@ -1,4 +1,5 @@
-// A table leaves its cluster as a file and begins another: whole, without keys, and never over anything.
+// Tests backup files: they are complete, contain no keys, and can only be restored into an empty data
+// directory.
 
 import assert from 'node:assert/strict'
 import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
@@ -7,17 +8,17 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/random.ts'
 import { clusterIdOf } from '../../swarm/apply.ts'
-import { BatchWriter, type Birth, batchEntry, birthEntry } from '../../swarm/entry.ts'
+import { BatchWriter, type BootstrapRecord, batchEntry, bootstrapEntry } from '../../swarm/entry.ts'
 import { allocate, C_COUNTERS, C_HASH_KEY, C_ID_KEYS, limitsFor, RECORD } from '../../swarm/layout.ts'
 import { SwarmMachine } from '../../swarm/machine.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/settings.ts'
-import { relaid, renewed, withoutKeys } from '../../swarm/snapshot-keys.ts'
+import { rehashSnapshot, reidentifySnapshot, withoutKeys } from '../../swarm/snapshot-keys.ts'
 import { Store } from '../../swarm/store.ts'
 import { OPTIONS } from '../log/log.case.ts'
 import type { LogStore } from '../log/log.ts'
 import { type MemoryDisk, memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
-import { birthStep, decodeIdentity } from '../membership/birth.ts'
+import { decodeIdentity, nextBootstrapStep } from '../membership/birth.ts'
 import { directoryOf } from '../membership/directory.ts'
 import { MembersMachine } from '../membership/members-machine.ts'
 import { restoreSnapshot } from '../snapshots.ts'
@@ -28,7 +29,7 @@ const TO = 'fedcba9876543210fedcba9876543210'
 const OLD_KEY = [0x5ec3e7a1, 0x5ec3e7a2] as const
 const NEW_KEY = [0x11111111, 0x22222222] as const
 const LIMITS = limitsFor(16 << 20, false)
-const BIRTH: Birth = {
+const BOOTSTRAP: BootstrapRecord = {
   clusterId: FROM,
   hashSeed: 12345,
   idKey: OLD_KEY,
@@ -50,10 +51,10 @@ const newMachine = (): { store: Store; machine: MembersMachine; swarm: SwarmMach
   return { store, swarm, machine: new MembersMachine(swarm, members) }
 }
 
-/** A log with a snapshot of a table with some hundred peers. */
+/** Creates a log with a snapshot of a table with 300 peers. */
 const exporting = async (): Promise<{ log: LogStore; store: Store }> => {
   const { store, machine } = newMachine()
-  machine.apply(2, 1, birthEntry(BIRTH))
+  machine.apply(2, 1, bootstrapEntry(BOOTSTRAP))
   const random = new Random(3)
   const words = new Int32Array(24 * 300)
   for (let i = 0; i < 300; i++) {
@@ -73,7 +74,7 @@ const exporting = async (): Promise<{ log: LogStore; store: Store }> => {
   return { log, store }
 }
 
-const { idKey: _key, ...PUBLIC } = BIRTH
+const { idKey: _key, ...PUBLIC } = BOOTSTRAP
 const pieces = (log: LogStore): AsyncIterable<Uint8Array> =>
   exportOf(log, log.snapshot!, FROM, PUBLIC, withoutKeys)
 
@@ -83,7 +84,7 @@ const all = async (from: AsyncIterable<Uint8Array>): Promise<Buffer> => {
   return Buffer.concat(out)
 }
 
-/** In pieces of an odd size. */
+/** Splits `bytes` into pieces of an odd size. */
 async function* cut(bytes: Buffer, size = 1013): AsyncGenerator<Uint8Array> {
   for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size)
 }
@@ -99,14 +100,15 @@ const restoring = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise
     address: 'r0.example:5560',
     clusterId: TO,
     memberId: 77,
-    birth: (birth) => ({ ...(birth as Birth), clusterId: TO, idKey: NEW_KEY }),
-    renew: (chunks) => renewed(relaid(chunks, { level: 2, seed: 5, key: NEW_HASH_KEY }), TO, NEW_KEY),
+    birth: (birth) => ({ ...(birth as BootstrapRecord), clusterId: TO, idKey: NEW_KEY }),
+    renew: (chunks) =>
+      reidentifySnapshot(rehashSnapshot(chunks, { level: 2, seed: 5, key: NEW_HASH_KEY }), TO, NEW_KEY),
     level: 2,
   })
   return log
 }
 
-test('what leaves as a file begins a cluster of its own: the same peers, another ID, other keys', async () => {
+test('a restored backup starts a new cluster with the same peers, a new ID and new keys', async () => {
   const { log, store } = await exporting()
   const file = await all(pieces(log))
   assert.deepEqual(await checkExport(cut(file)), {
@@ -138,7 +140,7 @@ test('what leaves as a file begins a cluster of its own: the same peers, another
     assert.ok(fresh.store.torrent(store.torrents, k) >= 0, 'each torrent is found under the new secret')
 })
 
-test('no key, no member and no address is in the file', async () => {
+test('a backup contains no keys, member names or member addresses', async () => {
   const file = await all(pieces((await exporting()).log))
   const key = Buffer.from(Int32Array.from(OLD_KEY).buffer)
   assert.equal(file.indexOf(key), -1)
@@ -146,7 +148,7 @@ test('no key, no member and no address is in the file', async () => {
   assert.equal(file.indexOf('idKey'), -1)
 })
 
-test('any flipped byte and any missing end is noticed before anything is written', async () => {
+test('bit flips, truncation and trailing bytes are detected before anything is written', async () => {
   const file = await all(pieces((await exporting()).log))
   const random = new Random(5)
   for (let i = 0; i < 60; i++) {
@@ -161,20 +163,20 @@ test('any flipped byte and any missing end is noticed before anything is written
   }
 })
 
-test('a newer version is named as such', async () => {
+test('a newer file version is reported as such', async () => {
   const file = await all(pieces((await exporting()).log))
   file.writeUInt32LE(2, 8)
   await assert.rejects(checkExport(cut(file)), /version 2, this program reads 1/)
 })
 
-test('nothing is restored over a cluster', async () => {
+test('restoring into an initialized data directory is rejected', async () => {
   const file = await all(pieces((await exporting()).log))
   const disk = memoryDisk()
   await (await restoring(file, disk)).close()
   await assert.rejects(restoring(file, disk.crash()), /belongs to a cluster already/)
 })
 
-test('a restore that stopped half way does not start, and can be done again', async () => {
+test('an interrupted restore prevents startup and can be repeated', async () => {
   const file = await all(pieces((await exporting()).log))
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
@@ -194,7 +196,7 @@ test('a restore that stopped half way does not start, and can be done again', as
   await assert.rejects(stop, /power cut/)
   const after = disk.crash()
   const again = await openLog(after, OPTIONS)
-  const step = birthStep({
+  const step = nextBootstrapStep({
     identity: decodeIdentity(again.identity!, 2),
     name: 'r0',
     initialMembers: [],
@@ -208,7 +210,7 @@ test('a restore that stopped half way does not start, and can be done again', as
   assert.equal(decodeIdentity(done.identity!, 2).phase, undefined)
 })
 
-test('the file is whole or not there', async () => {
+test('a backup file is written atomically', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skep-export-'))
   try {
     const { log } = await exporting()

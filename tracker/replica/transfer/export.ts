@@ -1,9 +1,9 @@
-// A snapshot as a portable file: `skep ctl snapshot save FILE`, and the beginning of a new cluster from one.
-// Without keys and without the group: whoever has the file can read the table and nothing more. Refuses: to
-// restore over anything, and to begin before the whole file has proved its checksum.
+// Backup files: writes a snapshot as a portable file (`skep ctl snapshot save FILE`) and bootstraps a new
+// cluster from one. The file contains the table, but no secret keys or membership. A restore verifies the
+// whole file's checksum first and never overwrites an existing cluster.
 //
-// File: "SKEPSNAP", u32 version 1, u32 length, header as JSON; then chunks: u32 length, bytes; a length of 0;
-// SHA-256 of all before it. Little-endian.
+// Format, little-endian: "SKEPSNAP", u32 version (1), u32 header length, JSON header, chunks (u32 length,
+// bytes), a u32 0, and the SHA-256 of everything before it.
 
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
@@ -22,13 +22,13 @@ const MAX_HEADER_BYTES = 1024 * 1024
 const SYNC_EVERY_BYTES = 4 * 1024 * 1024
 
 export type ExportHeader = {
-  /** The cluster it was taken from, and the entry it is of. */
+  /** The source cluster. `index` and `term` identify the snapshot's last entry. */
   readonly clusterId: string
   readonly index: number
   readonly term: number
-  /** Bytes of the chunks, about: for progress. */
+  /** Approximate total size of the chunks, for progress reporting. */
   readonly bytes: number
-  /** The machine's birth record without its keys: what a new cluster needs to take the table in. */
+  /** The state machine's bootstrap record without its keys. A new cluster needs it to load the table. */
   readonly birth: unknown
 }
 
@@ -40,8 +40,8 @@ export class ExportDamaged extends Error {
 }
 
 /**
- * The file, piece by piece. `birth`: without keys; `strip`: takes keys out of a chunk of the machine. The
- * snapshot must stay (`Snapshots.pin`) until the last piece.
+ * Yields the backup file in pieces. The bootstrap record must already be free of keys, and `strip` removes
+ * them from a chunk. The snapshot must stay pinned (`Snapshots.pin`) until the last piece.
  */
 export async function* exportOf(
   log: Pick<LogStore, 'readSnapshot'>,
@@ -51,20 +51,20 @@ export async function* exportOf(
   strip: (chunk: Uint8Array) => Uint8Array,
 ): AsyncGenerator<Uint8Array> {
   const { index, term, bytes } = record
-  yield* sealedExport({ clusterId, index, term, bytes, birth }, bareChunks(log, record, strip))
+  yield* sealedExport({ clusterId, index, term, bytes, birth }, strippedChunks(log, record, strip))
 }
 
-async function* bareChunks(
+async function* strippedChunks(
   log: Pick<LogStore, 'readSnapshot'>,
   record: SnapshotRecord,
   strip: (chunk: Uint8Array) => Uint8Array,
 ): AsyncGenerator<Uint8Array> {
   let first = true
   for await (const chunk of log.readSnapshot(record)) {
-    // Who was a member is no affair of another cluster.
-    const own = first && decodeDirectory(chunk) !== null
+    // Omit the member directory, which a new cluster does not need.
+    const isDirectory = first && decodeDirectory(chunk) !== null
     first = false
-    if (!own) yield strip(chunk)
+    if (!isDirectory) yield strip(chunk)
   }
 }
 
@@ -90,7 +90,7 @@ const word = (n: number): Buffer => {
   return bytes
 }
 
-/** Writes the pieces to `path`: whole and on disk, or not there at all. Returns its bytes. */
+/** Writes the pieces to `path` atomically and durably. Returns the file's size. */
 export const saveExport = async (path: string, pieces: AsyncIterable<Uint8Array>): Promise<number> => {
   const part = `${path}.part`
   const file = await open(part, 'w', 0o600)
@@ -118,7 +118,7 @@ export const saveExport = async (path: string, pieces: AsyncIterable<Uint8Array>
   return bytes
 }
 
-/** Reads all of a file, and throws ExportDamaged unless it is what was written. */
+/** Verifies a whole backup file and returns its header. Throws ExportDamaged if it is corrupt. */
 export const checkExport = async (pieces: AsyncIterable<Uint8Array>): Promise<ExportHeader> => {
   let header: ExportHeader | null = null
   for await (const item of itemsOf(pieces)) if (!(item instanceof Uint8Array)) header = item
@@ -126,7 +126,7 @@ export const checkExport = async (pieces: AsyncIterable<Uint8Array>): Promise<Ex
   return header
 }
 
-/** The header, then the chunks. The checksum is only known to be right once the last has come. */
+/** Yields the header, then the chunks. The checksum is verified only after the last chunk. */
 async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<ExportHeader | Uint8Array> {
   const sha = createHash('sha256')
   const source = pieces[Symbol.asyncIterator]()
@@ -141,24 +141,24 @@ async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Expor
     held = held.subarray(bytes)
     return taken
   }
-  const counted = async (bytes: number, what: string): Promise<Buffer> => {
+  const takeHashed = async (bytes: number, what: string): Promise<Buffer> => {
     const taken = await take(bytes, what)
     sha.update(taken)
     return taken
   }
-  const head = await counted(MAGIC.length + 8, 'its beginning')
+  const head = await takeHashed(MAGIC.length + 8, 'its beginning')
   if (!head.subarray(0, MAGIC.length).equals(MAGIC)) throw new ExportDamaged('it does not begin like one')
   const version = head.readUInt32LE(MAGIC.length)
   if (version !== VERSION) throw new ExportDamaged(`it has version ${version}, this program reads ${VERSION}`)
   const length = head.readUInt32LE(MAGIC.length + 4)
   if (length > MAX_HEADER_BYTES) throw new ExportDamaged(`a header of ${length} bytes`)
-  const header = parseHeader(await counted(length, 'its header'))
+  const header = parseHeader(await takeHashed(length, 'its header'))
   yield header
   for (let chunk = 0; ; chunk++) {
-    const bytes = (await counted(4, `chunk ${chunk}`)).readUInt32LE()
+    const bytes = (await takeHashed(4, `chunk ${chunk}`)).readUInt32LE()
     if (bytes === 0) break
     if (bytes > CHUNK_LIMIT_BYTES) throw new ExportDamaged(`chunk ${chunk} claims ${bytes} bytes`)
-    yield await counted(bytes, `chunk ${chunk}`)
+    yield await takeHashed(bytes, `chunk ${chunk}`)
   }
   const expected = await take(SHA_BYTES, 'its checksum')
   if (!sha.digest().equals(expected)) throw new ExportDamaged('its checksum is wrong')
@@ -173,34 +173,34 @@ const parseHeader = (bytes: Buffer): ExportHeader => {
     if (typeof clusterId === 'string' && numbers && index > 0)
       return { clusterId, index, term, bytes: size, birth }
   } catch {
-    // Said below.
+    // Reported by the throw below.
   }
   throw new ExportDamaged('its header is malformed')
 }
 
 export type RestoreOptions = {
-  /** Empty, or left by a restore that was interrupted. */
+  /** The target log. It must be empty or left by an interrupted restore. */
   readonly log: LogStore
-  /** Opens the file anew each time. */
+  /** Opens the file. Called once per pass. */
   readonly pieces: () => AsyncIterable<Uint8Array>
   readonly name: string
-  /** `host:port` under which others reach it; '': it stays alone. */
+  /** The advertised `host:port`, or '' for a standalone replica. */
   readonly address: string
-  /** New, random: the cluster's and the member's. */
+  /** New random IDs of the cluster and this member. */
   readonly clusterId: string
   readonly memberId: number
-  /** The new cluster's birth record, with new keys, from the one in the header. */
+  /** Derives the new cluster's bootstrap record, with new keys, from the one in the header. */
   readonly birth: (birth: unknown) => unknown
-  /** The machine's chunks as of the new cluster. */
+  /** Rewrites the state machine's chunks for the new cluster. */
   readonly renew: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>
-  /** The level that the new cluster begins at. */
+  /** Initial version of the new cluster. */
   readonly level: number
 }
 
 /**
- * Begins a new cluster of one with the table of a file: another ID, other keys, so that it can never be taken
- * for the one it came from. Others join it as usual. A crash in the middle leaves a directory that refuses to
- * start until restored again. Throws ExportDamaged, or an Error that says why the directory is not free.
+ * Bootstraps a single-member cluster from a backup. It gets a new ID and new keys, so that it cannot be
+ * confused with the source cluster. After a crash, the directory cannot start until the restore is repeated.
+ * Throws ExportDamaged for a corrupt file, and Error if the directory is not empty.
  */
 export const restoreExport = async (o: RestoreOptions): Promise<Identity> => {
   const { log, name, address, clusterId, memberId } = o
@@ -246,7 +246,7 @@ export const restoreExport = async (o: RestoreOptions): Promise<Identity> => {
   return identity
 }
 
-/** The machine's chunks in a file. Only once the last has come is it known that all are right. */
+/** Yields the state machine's chunks in a backup. They are verified only after the last one. */
 export const chunksIn = (pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> =>
   chunksOf(itemsOf(pieces))
 
@@ -254,7 +254,7 @@ async function* chunksOf(items: AsyncIterable<ExportHeader | Uint8Array>): Async
   for await (const item of items) if (item instanceof Uint8Array) yield item
 }
 
-/** The file again with other chunks and another birth record, for whoever writes it down. */
+/** Yields a copy of a backup with transformed chunks and bootstrap record. */
 export async function* rewritten(
   pieces: AsyncIterable<Uint8Array>,
   birth: (birth: unknown) => unknown,

@@ -1,14 +1,13 @@
-// The receiving side of a state transfer: parts go to a snapshot file beside the log; only when all of it is
-// on disk and fits its record is the MsgSnap stepped that names it. A stream that breaks leaves what came:
-// the next one goes on there. Refuses: parts out of order, altered ones, and a leader whose term is over. A
-// crash here leaves the log as it was.
+// The receiving side of a snapshot transfer. Parts are written to a snapshot file, and the MsgSnap is stepped
+// only when the file is complete, durable and matches its record. A broken stream can be resumed. Rejects
+// parts that are out of order or corrupt, and streams from an old term. A crash leaves the log unchanged.
 
 import type { LogStore, SnapshotRecord, SnapshotWriter } from '../log/log.ts'
-import type { Refusal } from '../transport/frame-body.ts'
+import type { Rejection } from '../transport/frame-body.ts'
 import type { StreamBegin, StreamSink } from '../transport/transport.ts'
 import {
-  ALL_THERE,
   decodeHead,
+  NO_PARTS_NEEDED,
   openPart,
   PART_BYTES,
   pace,
@@ -16,32 +15,29 @@ import {
   type TransferStatus,
 } from './transfer.ts'
 
-/** Parts taken whose bytes are not in the file yet: the way and the disk work at the same time. */
+/** Maximum number of received parts that are not written yet, so that network and disk I/O overlap. */
 const WRITE_BEHIND_PARTS = 8
-/** An unfinished snapshot that nobody goes on with is deleted after this, milliseconds. */
+/** An unfinished snapshot is deleted if no stream resumes it for this long. */
 const KEEP_MS = 10 * 60_000
 
 export type TransferReceiverOptions = {
   readonly log: LogStore
   readonly now: () => number
   /**
-   * As this replica knows them: a stream of an older term, or of what is committed here already, moves no
-   * bytes.
+   * This replica's term and commit index. A stream from an older term, or for an index that is already
+   * committed, transfers no data.
    */
   readonly term: () => number
   readonly commit: () => number
   /**
-   * `Member.stepSnapshot`: the snapshot is on disk as `record`. Null: the log has all of it already; the
-   * message is just stepped, so that the leader hears how far this replica is.
+   * Steps the MsgSnap (`Member.stepSnapshot`) once the snapshot is on disk as `record`. `record` is null if
+   * the log already covers it; stepping the message then tells the leader so.
    */
   readonly install: (message: Uint8Array, record: SnapshotRecord | null) => void
 }
 
-/**
- * Memory for parts that are on their way to the disk, used again and again: new memory costs more than the
- * copy.
- */
-class Shelf {
+/** Pool of buffers for parts that are being written, because allocating costs more than copying. */
+class BufferPool {
   private readonly free: Uint8Array<ArrayBuffer>[] = []
 
   copyOf(part: Uint8Array): Uint8Array<ArrayBuffer> {
@@ -59,16 +55,16 @@ class Shelf {
   }
 }
 
-type Partial = {
+type IncomingSnapshot = {
   readonly record: SnapshotRecord
   from: number
   term: number
   writer: SnapshotWriter | null
-  /** Writes under way, oldest first, and the end of them all. */
+  /** Pending writes, oldest first. `disk` resolves after the last one. */
   behind: Promise<void>[]
   disk: Promise<void>
   failed: Error | null
-  /** The sink that may write; an older stream's sink is refused. */
+  /** Token of the stream that may write. Writes from older streams are rejected. */
   owner: object | null
   next: number
   chunks: number
@@ -80,11 +76,9 @@ type Partial = {
 
 export class TransferReceiver {
   private readonly o: TransferReceiverOptions
-  private partial: Partial | null = null
-  private shelf = new Shelf()
-  /**
-   * Everything that touches the disk, in order: an old stream's last write must not meet the new one's first.
-   */
+  private partial: IncomingSnapshot | null = null
+  private pool = new BufferPool()
+  /** Serializes all disk access, so that an old stream's last write cannot overlap a new stream's first. */
   private tail: Promise<void> = Promise.resolve()
   received = 0
   receivedBytes = 0
@@ -95,14 +89,14 @@ export class TransferReceiver {
     this.o = options
   }
 
-  /** For `Receiver.stream`. */
-  stream(begin: StreamBegin): StreamSink | Refusal {
+  /** Accepts or rejects an incoming stream, for `Receiver.stream`. */
+  stream(begin: StreamBegin): StreamSink | Rejection {
     const head = decodeHead(begin.head)
     if (typeof head === 'string') return { code: 'malformed', sentence: head }
     const { record, message, term } = head
     if (term < this.o.term())
       return { code: 'superseded', sentence: `term ${term} of this snapshot's leader is over` }
-    if (record.index <= this.o.commit()) return this.needless(message)
+    if (record.index <= this.o.commit()) return this.emptySink(message)
     const old = this.partial
     if (old !== null && !sameSnapshot(old.record, record)) {
       if (old.term > term)
@@ -110,8 +104,8 @@ export class TransferReceiver {
       this.drop(old)
     }
     const nowMs = this.o.now()
-    const kept = this.partial
-    const p: Partial = kept ?? {
+    const existing = this.partial
+    const p: IncomingSnapshot = existing ?? {
       record,
       from: begin.from,
       term,
@@ -135,16 +129,16 @@ export class TransferReceiver {
     return this.sink(p, message)
   }
 
-  private sink(p: Partial, message: Uint8Array): StreamSink {
+  private sink(p: IncomingSnapshot, message: Uint8Array): StreamSink {
     const owner = {}
     p.owner = owner
-    const mine = (): void => {
+    const assertOwner = (): void => {
       if (this.partial !== p || p.owner !== owner) throw new Error('a newer stream has taken over')
     }
     return {
       first: p.next,
-      write: (part) => this.serially(p, mine, () => this.write(p, part)),
-      end: () => this.serially(p, mine, () => this.end(p, message)),
+      write: (part) => this.serially(p, assertOwner, () => this.write(p, part)),
+      end: () => this.serially(p, assertOwner, () => this.end(p, message)),
       broken: (reason) => {
         if (p.owner !== owner) return
         p.owner = null
@@ -153,17 +147,17 @@ export class TransferReceiver {
     }
   }
 
-  /** The log has all that the snapshot has. */
-  private needless(message: Uint8Array): StreamSink {
+  /** Returns a sink that requests no data, for a snapshot that the log already covers. */
+  private emptySink(message: Uint8Array): StreamSink {
     return {
-      first: ALL_THERE,
+      first: NO_PARTS_NEEDED,
       write: () => Promise.reject(new Error('nothing was asked for')),
       end: async () => this.o.install(message, null),
       broken: () => {},
     }
   }
 
-  /** When `turn` has something to do, milliseconds. */
+  /** Returns the time at which `turn` next has work. */
   due(): number {
     return this.partial === null ? Number.POSITIVE_INFINITY : this.partial.touchedMs + KEEP_MS
   }
@@ -174,7 +168,7 @@ export class TransferReceiver {
     else if (p !== null && p.owner !== null) p.touchedMs = nowMs
   }
 
-  /** Gives up what is unfinished; resolves when the disk is left alone. */
+  /** Discards any unfinished snapshot. Resolves when all disk access has ended. */
   async stop(): Promise<void> {
     if (this.partial !== null) this.drop(this.partial)
     await this.tail
@@ -199,9 +193,9 @@ export class TransferReceiver {
     ]
   }
 
-  private serially(p: Partial, mine: () => void, work: () => Promise<void>): Promise<void> {
+  private serially(p: IncomingSnapshot, assertOwner: () => void, work: () => Promise<void>): Promise<void> {
     const done = this.tail.then(async () => {
-      mine()
+      assertOwner()
       p.touchedMs = this.o.now()
       await work()
     })
@@ -212,12 +206,12 @@ export class TransferReceiver {
     return done
   }
 
-  private async write(p: Partial, part: Uint8Array): Promise<void> {
-    // A copy: the bytes are the network's again as soon as this resolves.
-    const copy = this.shelf.copyOf(part)
+  private async write(p: IncomingSnapshot, part: Uint8Array): Promise<void> {
+    // Copy the part, because the transport reuses its buffer once this resolves.
+    const copy = this.pool.copyOf(part)
     const chunks = openPart(copy, p.next)
     if (chunks === 'again' || 'fault' in chunks) {
-      this.shelf.giveBack(copy)
+      this.pool.giveBack(copy)
       if (chunks === 'again') return
       throw new Error(chunks.fault)
     }
@@ -228,13 +222,13 @@ export class TransferReceiver {
       p.chunks++
     }
     this.receivedBytes += part.byteLength
-    p.disk = p.disk.then(() => this.put(p, chunks)).then(() => this.shelf.giveBack(copy))
+    p.disk = p.disk.then(() => this.put(p, chunks)).then(() => this.pool.giveBack(copy))
     p.behind.push(p.disk)
     if (p.behind.length > WRITE_BEHIND_PARTS) await p.behind.shift()
-    this.sound(p)
+    this.throwIfFailed(p)
   }
 
-  private async put(p: Partial, chunks: readonly Uint8Array[]): Promise<void> {
+  private async put(p: IncomingSnapshot, chunks: readonly Uint8Array[]): Promise<void> {
     if (p.failed !== null) return
     try {
       p.writer ??= await this.o.log.createSnapshot(p.record, false)
@@ -244,17 +238,20 @@ export class TransferReceiver {
     }
   }
 
-  /** Throws when the disk has failed: half a part may be in the file, so nothing can go on behind it. */
-  private sound(p: Partial): void {
+  /**
+   * Discards the snapshot and throws if a write has failed. The file may end in a partial write, so it cannot
+   * be resumed.
+   */
+  private throwIfFailed(p: IncomingSnapshot): void {
     if (p.failed === null) return
     this.drop(p)
     throw p.failed
   }
 
-  private async end(p: Partial, message: Uint8Array): Promise<void> {
+  private async end(p: IncomingSnapshot, message: Uint8Array): Promise<void> {
     const { record } = p
     await p.disk
-    this.sound(p)
+    this.throwIfFailed(p)
     if (p.chunks < record.chunks)
       throw new Error(`the stream ends after ${p.chunks} of ${record.chunks} chunks`)
     if (p.writer === null || p.chunks !== record.chunks || p.bytes !== record.bytes) {
@@ -267,21 +264,21 @@ export class TransferReceiver {
     }
     const { writer } = p
     this.partial = null
-    this.shelf = new Shelf()
+    this.pool = new BufferPool()
     const written = await writer.commit().catch(async (error: unknown) => {
       await writer.abort().catch(() => {})
       throw error
     })
-    // Nothing names that file: it is written over by the next attempt, or deleted at the next start.
+    // No record refers to the file. The next attempt overwrites it, or the next start deletes it.
     if (!sameSnapshot(written, record)) throw new Error('what came is not the snapshot that was named')
     this.received++
     this.lastError = ''
     this.o.install(message, written)
   }
 
-  private drop(p: Partial): void {
+  private drop(p: IncomingSnapshot): void {
     if (this.partial === p) this.partial = null
-    // What is being written may still make the file.
+    // Wait for pending writes, because one of them may still create the file.
     const abort = async (): Promise<void> => {
       p.failed ??= new Error('given up')
       await p.disk

@@ -1,26 +1,25 @@
-// The sending side of a state transfer: reads the snapshot file, packs parts, hands them to the network's
-// stream, one a turn. transfer.ts decides when; Raft hears of every outcome. Refuses: to send a file that is
-// no longer the log's snapshot, and to hurry: between two parts everybody else has a turn, and the network
-// takes the next part only when there is room for it.
+// The sending side of a snapshot transfer. Reads the snapshot file and streams it in parts, yielding to the
+// event loop after each one and respecting backpressure. transfer.ts schedules the attempts, and each outcome
+// is reported to Raft. A snapshot that has been replaced is not sent.
 
 import type { LogStore } from '../log/log.ts'
 import { LogDamaged } from '../log/log.ts'
 import type { ClusterTransport, StreamOut } from '../transport/transport.ts'
 import { StreamFailed } from '../transport/transport.ts'
 import {
-  ALL_THERE,
   encodeHead,
-  type Outgoing,
+  NO_PARTS_NEEDED,
+  type OutgoingSnapshot,
   partsOf,
-  Sendings,
+  SendSchedule,
   sameSnapshot,
   snapshotOf,
   type TransferStatus,
 } from './transfer.ts'
 
 /**
- * How long a snapshot that arrived stays pinned, milliseconds: its receiver restores it and then asks for
- * what follows.
+ * How long a delivered snapshot stays pinned, so that the receiver can restore it and fetch the following
+ * entries.
  */
 const PIN_AFTER_MS = 30_000
 
@@ -29,17 +28,15 @@ export type TransferSenderOptions = {
   readonly log: LogStore
   readonly transport: Pick<ClusterTransport, 'openStream'>
   readonly now: () => number
-  /**
-   * Resolves when everybody else has had a turn: `setImmediate` in a thread, the next event in a simulation.
-   */
+  /** Yields to other work: `setImmediate` in production, the next event in the simulator. */
   readonly breathe: () => Promise<void>
-  /** `Member.reportSnapshot`: once for each offer that came to an end. */
+  /** Reports the outcome of an offer (`Member.reportSnapshot`), once per finished offer. */
   readonly report: (to: number, ok: boolean) => void
-  /** Keeps the log behind a snapshot until the returned function is called: `Snapshots.pin`. */
+  /** Keeps the entries after a snapshot until the returned function is called (`Snapshots.pin`). */
   readonly pin: (index: number) => () => void
-  /** The snapshot file is damaged: take a new one. */
+  /** Takes a new snapshot because the current file is corrupt. */
   readonly retake: (error: LogDamaged) => void
-  /** Bytes of a part; all replicas of a cluster have the same. Default PART_BYTES; small in tests. */
+  /** Size of a part, which must be equal on all replicas. Defaults to PART_BYTES; tests use less. */
   readonly partBytes?: number
 }
 
@@ -47,9 +44,9 @@ type Pinned = { readonly release: () => void; untilMs: number }
 
 export class TransferSender {
   private readonly o: TransferSenderOptions
-  private readonly sendings = new Sendings()
+  private readonly schedule = new SendSchedule()
   private readonly pins = new Map<number, Pinned>()
-  /** MsgSnaps that named nothing we know; streams that arrived; attempts that ended early. */
+  /** Counts of malformed MsgSnaps, completed transfers and failed attempts. */
   malformed = 0
   sent = 0
   failures = 0
@@ -59,7 +56,9 @@ export class TransferSender {
     this.o = options
   }
 
-  /** Raft wants to send this MsgSnap. It is copied; nothing happens before the next `turn`. */
+  /**
+   * Queues the transfer for a MsgSnap from Raft. The message is copied, and sending starts in a later `turn`.
+   */
   offer(to: number, message: Uint8Array): void {
     const copy = Uint8Array.from(message)
     const named = snapshotOf(copy)
@@ -67,40 +66,44 @@ export class TransferSender {
       this.malformed++
       return
     }
-    this.sendings.offered(to, named.record, copy)
+    this.schedule.offered(to, named.record, copy)
     this.unpin(to)
     this.pins.set(to, { release: this.o.pin(named.record.index), untilMs: Number.POSITIVE_INFINITY })
   }
 
-  /** Begins what is due. To be called outside the handling of a Ready: it may report to the core. */
+  /**
+   * Starts the transfers that are due. Do not call it while processing a Ready, because it may report to the
+   * core.
+   */
   turn(nowMs: number): void {
     for (const [to, pinned] of this.pins) if (pinned.untilMs <= nowMs) this.unpin(to)
-    for (const s of this.sendings.starting(nowMs)) void this.attempt(s)
+    for (const s of this.schedule.starting(nowMs)) void this.attempt(s)
   }
 
-  /** When `turn` has something to do, milliseconds; Infinity: not before the next offer. */
+  /** Returns the time at which `turn` next has work, or Infinity if it has none. */
   due(): number {
-    let dueMs = this.sendings.due()
+    let dueMs = this.schedule.due()
     for (const { untilMs } of this.pins.values()) dueMs = Math.min(dueMs, untilMs)
     return dueMs
   }
 
   /**
-   * Only these are members; null: this replica leads no more. Everything else is given up without a report.
+   * Cancels, without a report, the transfers to all but `members`. Null cancels all, for when leadership is
+   * lost.
    */
   only(members: ReadonlySet<number> | null): void {
-    this.sendings.only(members)
+    this.schedule.only(members)
     for (const to of [...this.pins.keys()]) if (members === null || !members.has(to)) this.unpin(to)
   }
 
   status(nowMs: number): TransferStatus[] {
-    return this.sendings.status(nowMs)
+    return this.schedule.status(nowMs)
   }
 
-  private async attempt(s: Outgoing): Promise<void> {
+  private async attempt(s: OutgoingSnapshot): Promise<void> {
     const { log, transport, group } = this.o
     if (log.snapshot === null || !sameSnapshot(log.snapshot, s.record)) {
-      if (this.sendings.replaced(s)) this.gaveUp(s.to)
+      if (this.schedule.replaced(s)) this.giveUp(s.to)
       return
     }
     let out: StreamOut | null = null
@@ -111,7 +114,7 @@ export class TransferSender {
         return
       }
       this.sent++
-      this.sendings.done(s)
+      this.schedule.done(s)
       const pinned = this.pins.get(s.to)
       if (pinned !== undefined) pinned.untilMs = this.o.now() + PIN_AFTER_MS
       this.o.report(s.to, true)
@@ -121,36 +124,36 @@ export class TransferSender {
     }
   }
 
-  /** False: nobody wants it any more. */
-  private async stream(s: Outgoing, out: StreamOut): Promise<boolean> {
+  /** Streams the snapshot. Returns false if the transfer was canceled or superseded. */
+  private async stream(s: OutgoingSnapshot, out: StreamOut): Promise<boolean> {
     const first = await out.first
     let number = 0
-    if (first !== ALL_THERE)
+    if (first !== NO_PARTS_NEEDED)
       for await (const part of partsOf(this.o.log.readSnapshot(s.record), this.o.partBytes)) {
-        if (!this.sendings.current(s)) return false
+        if (!this.schedule.current(s)) return false
         const fresh = number++ >= first
         if (fresh) {
           await out.write(part)
           this.sentBytes += part.byteLength
         }
-        this.sendings.moved(s, part.byteLength, fresh)
+        this.schedule.moved(s, part.byteLength, fresh)
         await this.o.breathe()
       }
-    if (!this.sendings.current(s)) return false
+    if (!this.schedule.current(s)) return false
     s.state = 'finishing'
     await out.end()
-    return this.sendings.current(s)
+    return this.schedule.current(s)
   }
 
-  private ended(s: Outgoing, error: unknown): void {
+  private ended(s: OutgoingSnapshot, error: unknown): void {
     const sentence = error instanceof Error ? error.message : String(error)
-    const again = error instanceof StreamFailed && !error.refused
+    const retryable = error instanceof StreamFailed && !error.refused
     this.failures++
     if (error instanceof LogDamaged) this.o.retake(error)
-    if (this.sendings.failed(s, !again, sentence, this.o.now())) this.gaveUp(s.to)
+    if (this.schedule.failed(s, !retryable, sentence, this.o.now())) this.giveUp(s.to)
   }
 
-  private gaveUp(to: number): void {
+  private giveUp(to: number): void {
     this.unpin(to)
     this.o.report(to, false)
   }

@@ -1,11 +1,10 @@
-// Both ends of state transfer as a member sees them: what Raft wants to send, what comes in, and how it all
-// stands. Refuses: to decide anything; see transfer.ts.
-//
-// How a member drives it. `offer` instead of sending a MsgSnap; `stream` from `Receiver.stream`; `turn` and
-// `due` with its own, outside the handling of a Ready; `only` after each change of the configuration and when
-// leadership is lost.
+// Combines the sending and receiving sides of snapshot transfer for a member. The caller must call:
+// - `offer` instead of sending a MsgSnap.
+// - `stream` from `Receiver.stream`.
+// - `turn` and `due` along with its own, but not while processing a Ready.
+// - `only` after each configuration change and when leadership is lost.
 
-import type { Refusal } from '../transport/frame-body.ts'
+import type { Rejection } from '../transport/frame-body.ts'
 import type { StreamBegin, StreamSink } from '../transport/transport.ts'
 import { TransferReceiver, type TransferReceiverOptions } from './receive.ts'
 import { TransferSender, type TransferSenderOptions } from './send.ts'
@@ -16,7 +15,7 @@ export type TransfersOptions = TransferSenderOptions & TransferReceiverOptions
 export class Transfers {
   readonly sender: TransferSender
   readonly receiver: TransferReceiver
-  /** MsgSnaps that came without their stream: nobody of ours sends one. */
+  /** Number of MsgSnaps received without a stream. Skep never sends such messages. */
   stray = 0
 
   constructor(options: TransfersOptions) {
@@ -28,12 +27,12 @@ export class Transfers {
     this.sender.offer(to, message)
   }
 
-  /** A MsgSnap that came as a plain message: its state is not here, so it is not stepped. */
+  /** Ignores a MsgSnap that arrived as a plain message, because its snapshot data is missing. */
   arrived(_from: number, _message: Uint8Array): void {
     this.stray++
   }
 
-  stream(begin: StreamBegin): StreamSink | Refusal {
+  stream(begin: StreamBegin): StreamSink | Rejection {
     return this.receiver.stream(begin)
   }
 

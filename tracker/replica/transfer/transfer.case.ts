@@ -1,5 +1,5 @@
-// The small world that state transfer is tested in: real logs, a way between them that breaks, repeats,
-// reorders and alters what it carries, and messages as the core writes them.
+// Test harness for snapshot transfer: real logs, and a connection that breaks, duplicates, reorders and
+// corrupts parts.
 
 import type { ConfState } from '@skep/raft'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
@@ -17,10 +17,10 @@ const OF_ONE: ConfState = {
   autoLeave: false,
 }
 
-/** So that a test has many parts of few bytes. */
+/** A small part size, so that small snapshots have many parts. */
 export const SMALL_PART_BYTES = 1024
 
-/** A log whose snapshot has these chunks. */
+/** Writes a snapshot with these chunks to the log. */
 export const withSnapshot = async (
   log: LogStore,
   index: number,
@@ -39,7 +39,7 @@ const bytes = (field: number, b: Uint8Array | number[]): number[] => [
 ]
 const varint = (n: number): number[] => (n < 128 ? [n] : [(n % 128) | 128, ...varint(Math.floor(n / 128))])
 
-/** raftpb.Message of type MsgSnap. */
+/** Encodes a raftpb.Message of type MsgSnap. */
 export const msgSnap = (record: SnapshotRecord, term: number): Uint8Array => {
   const c = record.confState
   const conf = [...c.voters.flatMap((id) => number(1, id)), ...c.learners.flatMap((id) => number(2, id))]
@@ -55,10 +55,10 @@ export const msgSnap = (record: SnapshotRecord, term: number): Uint8Array => {
 }
 
 /**
- * What the way does to a part. `break`: it is lost and so is the connection; `late`: it arrives, then the way
- * breaks.
+ * A fault applied to one part. `break` loses the part and the connection. `late` delivers the part and then
+ * breaks the connection.
  */
-export type Fate = 'ok' | 'break' | 'late' | 'twice' | 'alter' | 'swap'
+export type PartFault = 'ok' | 'break' | 'late' | 'twice' | 'alter' | 'swap'
 
 export type World = {
   readonly sender: TransferSender
@@ -66,15 +66,17 @@ export type World = {
   readonly log: LogStore
   to: LogStore
   nowMs: number
-  /** What comes next on the way, first to last; then everything is fine. Also of beginnings and ends. */
-  readonly fates: Fate[]
+  /**
+   * Faults to apply in order to the stream's start, its parts and its end. Once it is empty, there are none.
+   */
+  readonly fates: PartFault[]
   readonly reports: boolean[]
   installed: { message: Uint8Array; record: SnapshotRecord | null }[]
   pins: number
   retakes: number
   term: number
   commit: number
-  /** Awaited before each part is handed over. */
+  /** Awaited before each part is delivered. */
   gate: (() => Promise<void>) | null
   parts: number
 }
@@ -84,7 +86,7 @@ export const newWorld = (log: LogStore, to: LogStore): World => {
     sender: new TransferSender({
       group: 0,
       log,
-      transport: { openStream: (_group, _to, head, total) => way(w, head, total) },
+      transport: { openStream: (_group, _to, head, total) => openFaultyStream(w, head, total) },
       now: () => w.nowMs,
       breathe: () => new Promise((resolve) => setImmediate(resolve)),
       report: (_to, ok) => void w.reports.push(ok),
@@ -113,7 +115,7 @@ export const newWorld = (log: LogStore, to: LogStore): World => {
   return w
 }
 
-/** A receiver as after a start: what was unfinished is gone. */
+/** Replaces the receiver, as a restart would, dropping any unfinished transfer. */
 export const startReceiver = (w: World): void => {
   w.receiver = new TransferReceiver({
     log: w.to,
@@ -124,17 +126,17 @@ export const startReceiver = (w: World): void => {
   })
 }
 
-const way = (w: World, head: Uint8Array, totalBytes: number): StreamOut => {
+const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): StreamOut => {
   const broken = (): StreamFailed => new StreamFailed('the way broke')
   const refused = (error: unknown): StreamFailed => new StreamFailed((error as Error).message, true)
   let open = true
   let held: Uint8Array | null = null
-  const breaks = (why = 'the way broke'): StreamFailed => {
+  const breaks = (reason = 'the way broke'): StreamFailed => {
     open = false
-    if (!('sentence' in sink)) sink.broken(why)
+    if (!('sentence' in sink)) sink.broken(reason)
     return broken()
   }
-  const fate = (): Fate => w.fates.shift() ?? 'ok'
+  const nextFault = (): PartFault => w.fates.shift() ?? 'ok'
   const sink = w.receiver.stream({ group: 0, from: 1, head: Uint8Array.from(head), totalBytes })
   const carry = async (part: Uint8Array): Promise<void> => {
     if ('sentence' in sink) return
@@ -147,7 +149,7 @@ const way = (w: World, head: Uint8Array, totalBytes: number): StreamOut => {
   }
   const begun = async (): Promise<number> => {
     if ('sentence' in sink) throw new StreamFailed(sink.sentence, true)
-    if (fate() !== 'ok') throw breaks()
+    if (nextFault() !== 'ok') throw breaks()
     return sink.first
   }
   const first = begun()
@@ -157,7 +159,7 @@ const way = (w: World, head: Uint8Array, totalBytes: number): StreamOut => {
     async write(part) {
       if (!open) throw broken()
       const copy = Uint8Array.from(part)
-      const what = fate()
+      const what = nextFault()
       if (what === 'break') throw breaks()
       if (what === 'alter') copy[8 + ((copy.length - 8) >> 1)]! ^= 1
       if (what === 'swap' && held === null) {
@@ -172,12 +174,12 @@ const way = (w: World, head: Uint8Array, totalBytes: number): StreamOut => {
     },
     async end() {
       if (!open || 'sentence' in sink) throw broken()
-      const what = fate()
+      const what = nextFault()
       if (what === 'break') throw breaks()
       await sink.end().catch((error: unknown) => {
         throw refused(error)
       })
-      // All is there, but its sender does not hear of it.
+      // The snapshot arrived, but the acknowledgement is lost.
       if (what !== 'ok') throw breaks()
     },
     abort() {
@@ -186,9 +188,9 @@ const way = (w: World, head: Uint8Array, totalBytes: number): StreamOut => {
   }
 }
 
-/** Turns and time, until nothing is under way; at most so many attempts. */
-export const run = async (w: World, most = 100): Promise<void> => {
-  for (let i = 0; i < most && w.sender.status(w.nowMs).length > 0; i++) {
+/** Advances time and runs attempts until no transfer is left, up to a maximum number. */
+export const run = async (w: World, maxAttempts = 100): Promise<void> => {
+  for (let i = 0; i < maxAttempts && w.sender.status(w.nowMs).length > 0; i++) {
     const [s] = w.sender.status(w.nowMs)
     if (s?.state === 'waiting') w.nowMs = Math.max(w.nowMs, w.sender.due())
     w.sender.turn(w.nowMs)

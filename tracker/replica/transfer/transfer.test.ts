@@ -1,5 +1,5 @@
-// State transfer over a way that does everything wrong: what arrives is the snapshot, whole, or nothing; and
-// Raft hears of each offer once.
+// Tests snapshot transfer over a faulty connection. A snapshot is installed completely or not at all, and
+// each offer is reported to Raft once.
 
 import assert from 'node:assert/strict'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -13,7 +13,7 @@ import { OPTIONS } from '../log/log.case.ts'
 import type { LogStore } from '../log/log.ts'
 import { memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
-import type { Fate } from './transfer.case.ts'
+import type { PartFault } from './transfer.case.ts'
 import {
   headOf,
   msgSnap,
@@ -25,11 +25,11 @@ import {
   type World,
   withSnapshot,
 } from './transfer.case.ts'
-import { decodeHead, openPart, PART_BYTES, pace, partsOf, Sendings } from './transfer.ts'
+import { decodeHead, openPart, PART_BYTES, pace, partsOf, SendSchedule } from './transfer.ts'
 
 const memoryLog = (): Promise<LogStore> => openLog(memoryDisk(), OPTIONS)
 
-/** Chunks that can be told apart. */
+/** Returns chunks with distinct contents. */
 const chunksOf = (count: number, bytes: number): Uint8Array[] =>
   Array.from({ length: count }, (_, i) => new Uint8Array(bytes).fill(i + 1))
 
@@ -40,51 +40,51 @@ const offered = async (chunks: readonly Uint8Array[], term = 1): Promise<World> 
   return w
 }
 
-/** The last one installed is the sender's snapshot, byte for byte. */
-const arrivedWhole = async (w: World): Promise<void> => {
+/** Asserts that the last installed snapshot equals the sender's, byte for byte. */
+const assertArrived = async (w: World): Promise<void> => {
   const record = w.installed.at(-1)?.record
   assert.ok(record)
   assert.deepEqual(record, w.log.snapshot)
   assert.ok((await readAll(w.to, record)).equals(await readAll(w.log, w.log.snapshot!)))
 }
 
-test('a snapshot arrives whole, is named by its message, and Raft hears of it', async () => {
+test('a snapshot arrives complete with its MsgSnap, and success is reported to Raft', async () => {
   const w = await offered(chunksOf(20, 200))
   await run(w)
-  await arrivedWhole(w)
+  await assertArrived(w)
   assert.deepEqual(w.reports, [true])
   assert.deepEqual(Buffer.from(w.installed[0]!.message), Buffer.from(msgSnap(w.log.snapshot!, 1)))
-  // Four chunks of 200 bytes a part.
+  // Each part holds four 200-byte chunks.
   assert.equal(w.parts, 5)
-  // Not yet the log's own: that is for the Ready to say which carries it.
+  // The log adopts the snapshot only when a Ready carries it.
   assert.equal(w.to.snapshot, null)
   assert.equal(w.pins, 1)
   w.sender.turn(w.nowMs + 30_000)
   assert.equal(w.pins, 0)
 })
 
-test('a stream that broke goes on where it was', async () => {
+test('a broken stream resumes at the next part', async () => {
   const w = await offered(chunksOf(20, 200))
   w.fates.push('ok', 'ok', 'ok', 'break')
   await run(w)
-  await arrivedWhole(w)
+  await assertArrived(w)
   assert.equal(w.parts, 5)
   assert.deepEqual(w.reports, [true])
 })
 
-test('whatever the way does to it, all of it arrives or nothing does', async () => {
-  const fate = fc.constantFrom<Fate>('ok', 'ok', 'ok', 'break', 'late', 'twice', 'alter', 'swap')
+test('under any connection faults, only a complete snapshot is installed', async () => {
+  const fault = fc.constantFrom<PartFault>('ok', 'ok', 'ok', 'break', 'late', 'twice', 'alter', 'swap')
   const sizes = fc.array(fc.integer({ min: 1, max: 1500 }), { minLength: 1, maxLength: 12 })
   await fc.assert(
-    fc.asyncProperty(sizes, fc.array(fate, { maxLength: 14 }), async (lengths, fates) => {
+    fc.asyncProperty(sizes, fc.array(fault, { maxLength: 14 }), async (lengths, faults) => {
       const w = await offered(lengths.map((n, i) => new Uint8Array(n).fill(i + 1)))
-      w.fates.push(...fates)
+      w.fates.push(...faults)
       for (let again = 0; again < 20 && !w.reports.includes(true); again++) {
         await run(w)
-        // Raft offers again after a failure that was reported.
+        // Raft offers the snapshot again after a reported failure.
         if (w.reports.at(-1) === false) w.sender.offer(2, msgSnap(w.log.snapshot!, 1))
       }
-      await arrivedWhole(w)
+      await assertArrived(w)
       assert.equal(w.reports.filter((ok) => ok).length, 1)
     }),
     { numRuns: 60 },
@@ -92,14 +92,14 @@ test('whatever the way does to it, all of it arrives or nothing does', async () 
 })
 
 for (const stop of [0, 1, 2, 3, 4, 5, 6])
-  test(`a receiver that goes down after ${stop} parts has its old log, and gets all of it afterwards`, async () => {
+  test(`a receiver that stops after ${stop} parts keeps its old log and later gets the whole snapshot`, async () => {
     const dir = await mkdtemp(join(tmpdir(), 'skep-transfer-'))
     try {
       const w = newWorld(await memoryLog(), await openLog(levelDisk(dir), OPTIONS))
       await w.to.append({ hardState: { term: 1, vote: 1, commit: 0 }, entries: [], sync: true })
       const record = await withSnapshot(w.log, 9, chunksOf(20, 200))
       w.sender.offer(2, msgSnap(record, 1))
-      w.fates.push(...Array.from({ length: 1 + stop }, (): Fate => 'ok'), 'break')
+      w.fates.push(...Array.from({ length: 1 + stop }, (): PartFault => 'ok'), 'break')
       w.sender.turn(0)
       while (w.sender.status(0)[0]?.state !== 'waiting' && w.reports.length === 0)
         await new Promise((resolve) => setImmediate(resolve))
@@ -111,8 +111,8 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
       startReceiver(w)
       if (w.reports.length > 0) w.sender.offer(2, msgSnap(record, 1))
       await run(w)
-      await arrivedWhole(w)
-      // As the Ready does that carries it: from here on the log begins with it.
+      await assertArrived(w)
+      // Adopt the snapshot, as the Ready that carries it would.
       const snapshot = w.installed.at(-1)!.record!
       await w.to.append({ hardState: { term: 1, vote: 1, commit: 9 }, entries: [], snapshot, sync: true })
       await w.to.close()
@@ -125,9 +125,9 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
     }
   })
 
-test('six broken attempts without progress are told to Raft as a failure, with growing pauses', async () => {
+test('six attempts without progress, with growing backoff, are reported to Raft as a failure', async () => {
   const w = await offered(chunksOf(3, 400))
-  w.fates.push(...Array.from({ length: 6 }, (): Fate => 'break'))
+  w.fates.push(...Array.from({ length: 6 }, (): PartFault => 'break'))
   const began: number[] = []
   for (let i = 0; i < 6; i++) {
     began.push(w.nowMs)
@@ -136,19 +136,19 @@ test('six broken attempts without progress are told to Raft as a failure, with g
   }
   assert.deepEqual(w.reports, [false])
   for (let i = 2; i < 6; i++) assert.ok(began[i]! - began[i - 1]! > began[i - 1]! - began[i - 2]!)
-  // Raft offers again at once; the pause is kept all the same.
+  // The backoff still applies if Raft offers again immediately.
   w.sender.offer(2, msgSnap(w.log.snapshot!, 1))
   assert.ok(w.sender.due() > began[5]!)
   await run(w)
-  await arrivedWhole(w)
+  await assertArrived(w)
 })
 
-test('a replaced snapshot is not sent, a damaged one is taken anew', async () => {
+test('a replaced snapshot is not sent, and a corrupt one is retaken', async () => {
   const w = await offered(chunksOf(3, 400))
   await withSnapshot(w.log, 12, chunksOf(4, 400))
   await run(w)
   assert.deepEqual(w.reports, [false])
-  // Nobody's fault: the newer one need not wait.
+  // Replacement is not a failure, so there is no backoff.
   w.sender.offer(2, msgSnap(w.log.snapshot!, 1))
   assert.ok(w.sender.due() <= w.nowMs)
   const disk = memoryDisk()
@@ -160,7 +160,7 @@ test('a replaced snapshot is not sent, a damaged one is taken anew', async () =>
   assert.deepEqual([damaged.reports, damaged.retakes, damaged.installed.length], [[false], 1, 0])
 })
 
-test('a full disk at the receiver is said, and nothing is half there', async () => {
+test('a full disk at the receiver is reported and leaves no partial file', async () => {
   const disk = memoryDisk()
   const w = newWorld(await memoryLog(), await openLog(disk, OPTIONS))
   const record = await withSnapshot(w.log, 9, chunksOf(20, 200))
@@ -175,10 +175,10 @@ test('a full disk at the receiver is said, and nothing is half there', async () 
   w.sender.offer(2, msgSnap(record, 1))
   assert.match(w.sender.status(w.nowMs)[0]!.lastError, /ENOSPC/)
   await run(w)
-  await arrivedWhole(w)
+  await assertArrived(w)
 })
 
-test('who has it already moves no bytes and still lets the leader know', async () => {
+test('a receiver that is up to date transfers no data but still responds to the leader', async () => {
   const w = await offered(chunksOf(3, 400))
   w.commit = 9
   await run(w)
@@ -186,7 +186,7 @@ test('who has it already moves no bytes and still lets the leader know', async (
   assert.equal(w.installed[0]!.record, null)
 })
 
-test('an older leader is refused; a newer one takes over where the other was', async () => {
+test('a leader of an older term is rejected, and a newer one resumes the transfer', async () => {
   const w = await offered(chunksOf(20, 200), 3)
   w.term = 4
   await run(w)
@@ -208,10 +208,10 @@ test('an older leader is refused; a newer one takes over where the other was', a
   await assert.rejects(old.write(parts[1]!), /newer stream/)
   for (const part of parts) await taken.write(part)
   await taken.end()
-  await arrivedWhole(w)
+  await assertArrived(w)
 })
 
-test('leadership lost or the member removed: the stream ends, and nothing is reported or pinned', async () => {
+test('removing the member cancels the transfer without a report or a remaining pin', async () => {
   const w = await offered(chunksOf(20, 200))
   w.gate = async () => {
     if (w.parts === 2) w.sender.only(new Set([3]))
@@ -222,7 +222,7 @@ test('leadership lost or the member removed: the stream ends, and nothing is rep
   assert.ok(w.parts < 5)
 })
 
-test('an unfinished snapshot that nobody goes on with is deleted', async () => {
+test('an abandoned partial snapshot is deleted', async () => {
   const disk = memoryDisk()
   const w = newWorld(await memoryLog(), await openLog(disk, OPTIONS))
   w.sender.offer(2, msgSnap(await withSnapshot(w.log, 9, chunksOf(20, 200)), 1))
@@ -236,7 +236,7 @@ test('an unfinished snapshot that nobody goes on with is deleted', async () => {
   assert.equal(disk.blobs.size, 0)
 })
 
-test('an altered part is refused by itself, and an early end keeps what is there', async () => {
+test('a corrupt part is rejected, and an early end keeps the received parts', async () => {
   const w = await offered(chunksOf(20, 200))
   const record = w.log.snapshot!
   const parts: Uint8Array[] = []
@@ -259,25 +259,25 @@ test('an altered part is refused by itself, and an early end keeps what is there
   assert.equal(three.first, 2)
 })
 
-test('two are sent to at once, the others wait for their turn', async () => {
+test('at most two transfers run concurrently', async () => {
   const { log } = await offered(chunksOf(1, 10))
-  const sendings = new Sendings()
-  for (const to of [2, 3, 4, 5]) sendings.offered(to, log.snapshot!, new Uint8Array())
-  const first = sendings.starting(0)
+  const schedule = new SendSchedule()
+  for (const to of [2, 3, 4, 5]) schedule.offered(to, log.snapshot!, new Uint8Array())
+  const first = schedule.starting(0)
   assert.deepEqual(
     first.map((s) => s.to),
     [2, 3],
   )
-  assert.deepEqual([sendings.starting(0), sendings.due()], [[], Number.POSITIVE_INFINITY])
-  sendings.done(first[0]!)
-  assert.ok(sendings.due() <= 0)
+  assert.deepEqual([schedule.starting(0), schedule.due()], [[], Number.POSITIVE_INFINITY])
+  schedule.done(first[0]!)
+  assert.ok(schedule.due() <= 0)
   assert.deepEqual(
-    sendings.starting(0).map((s) => s.to),
+    schedule.starting(0).map((s) => s.to),
     [4],
   )
 })
 
-test('while somebody is sent a snapshot the log keeps what follows it, within a limit', async () => {
+test('a pinned snapshot keeps the following entries in the log, up to a limit', async () => {
   const log = await memoryLog()
   const w = await startReplica(log, { snapshotLogBytes: 4000 })
   const write = async (count: number): Promise<void> => {
@@ -301,13 +301,13 @@ test('while somebody is sent a snapshot the log keeps what follows it, within a 
   assert.ok(w.replica.snapshots.taken > before)
 })
 
-test('progress says percent, speed and time left', () => {
+test('pace computes percentage, rate and remaining time', () => {
   assert.deepEqual(pace(50, 200, 50, 1000, 2000), { percent: 25, bytesPerSecond: 50, secondsLeft: 3 })
   assert.deepEqual(pace(50, 200, 0, 1000, 1000), { percent: 25, bytesPerSecond: 0, secondsLeft: null })
   assert.equal(pace(0, 0, 0, 0, 0).percent, 100)
 })
 
-test('what is no head and no part is refused with a sentence, never thrown', () => {
+test('malformed heads and parts yield an error message and never throw', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
       assert.equal(typeof decodeHead(bytes), 'string')

@@ -1,39 +1,37 @@
-// Full state transfer, decided: what a stream of a snapshot looks like, when one is sent, tried again or
-// given up, and which parts a receiver takes. Pure: send.ts and receive.ts do the reading, writing and
-// sending. Refuses: time and I/O of its own. Raft messages only name a snapshot; its bytes travel here,
-// beside them.
+// Snapshot transfer protocol and scheduling, without I/O or a clock (see send.ts and receive.ts). A MsgSnap
+// only describes a snapshot. The data travels in a separate stream.
 //
-// A stream's head, JSON: the snapshot's record, and the MsgSnap that is stepped once all of it is on disk.
-// Then parts:
-//   0 u32 number of the part   4 u32 CRC-32 of what follows   8 chunks: u32 length, bytes, ... as the snapshot file has them
-// Parts are packed greedily, so the same snapshot gives the same parts: a receiver that has n of them names
-// n.
+// A stream starts with a JSON head that holds the snapshot's record and the MsgSnap, which is stepped once
+// all data is on disk. Parts follow:
+//
+//   0  u32  part number
+//   4  u32  CRC-32 of the rest
+//   8       chunks, each a u32 length and the bytes
+//
+// Packing is greedy and deterministic, so a receiver that has n parts can resume at part n.
 
 import { crc32 } from 'node:zlib'
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import type { SnapshotRecord } from '../log/log.ts'
 
-/**
- * Chunks are packed into a part up to this size, bytes; a longer chunk is a part of its own. Work of one
- * turn.
- */
+/** Maximum size of a part, unless a single chunk is larger. One part is processed per loop iteration. */
 export const PART_BYTES = 256 * 1024
 const PART_HEADER_BYTES = 8
-/** Transfers sent at once; others wait their turn. */
-const MOST_SENDING = 2
-/** After a failure, milliseconds: doubled each time, up to the longest. */
+/** Maximum number of concurrent outgoing transfers. */
+const MAX_CONCURRENT_SENDS = 2
+/** Initial backoff after a failure. It doubles up to the maximum below. */
 const RETRY_MS = 500
-const LONGEST_RETRY_MS = 15_000
-/** Broken streams in a row, without a part more getting through, before Raft is told that it failed. */
-const MOST_ATTEMPTS = 6
-/** What a receiver answers when it needs no part: its log is as new as the snapshot. */
-export const ALL_THERE = 2 ** 32 - 2
+const MAX_RETRY_MS = 15_000
+/** Number of consecutive attempts without progress after which a failure is reported to Raft. */
+const MAX_ATTEMPTS = 6
+/** The part number with which a receiver requests no data, because its log already covers the snapshot. */
+export const NO_PARTS_NEEDED = 2 ** 32 - 2
 
 export type StreamHead = {
   readonly record: SnapshotRecord
-  /** MsgSnap as protobuf. */
+  /** The protobuf-encoded MsgSnap. */
   readonly message: Uint8Array
-  /** Term of the leader that sends it. */
+  /** Term of the sending leader. */
   readonly term: number
 }
 
@@ -42,7 +40,7 @@ export const encodeHead = (record: SnapshotRecord, message: Uint8Array): Uint8Ar
     JSON.stringify({ version: 1, record, message: Buffer.from(message).toString('base64') }),
   )
 
-/** A sentence when it is none. */
+/** Decodes a stream's head. Returns an error message if it is invalid. */
 export const decodeHead = (bytes: Uint8Array): StreamHead | string => {
   let value: { version?: unknown; record?: SnapshotRecord; message?: unknown }
   try {
@@ -60,8 +58,8 @@ export const decodeHead = (bytes: Uint8Array): StreamHead | string => {
 }
 
 /**
- * The snapshot a MsgSnap names: `createSnapshot` was given its record as descriptor. Null: it is no such
- * message.
+ * Returns the snapshot record in a MsgSnap's descriptor, with the message's term. Returns null if it is not a
+ * valid MsgSnap.
  */
 export const snapshotOf = (message: Uint8Array): { record: SnapshotRecord; term: number } | null => {
   const info = messageInfo(message)
@@ -80,8 +78,8 @@ export const sameSnapshot = (a: SnapshotRecord, b: SnapshotRecord): boolean =>
   a.index === b.index && a.term === b.term && a.crc === b.crc && a.bytes === b.bytes && a.chunks === b.chunks
 
 /**
- * A snapshot's chunks as parts, each valid only until the next one is asked for: all lie in the same memory,
- * for new memory costs more than copying into what is there.
+ * Packs a snapshot's chunks into parts. Each part is valid only until the next is requested, because the
+ * buffer is reused.
  */
 export async function* partsOf(
   chunks: AsyncIterable<Uint8Array>,
@@ -111,7 +109,7 @@ const sealPart = (number: number, part: Buffer): Uint8Array => {
   return part
 }
 
-/** Chunks of a part (views), `again` when it is there already, or why it cannot be taken. */
+/** Verifies a part and returns views of its chunks. Returns `again` for a duplicate, or an error. */
 export const openPart = (
   part: Uint8Array,
   next: number,
@@ -133,26 +131,29 @@ export const openPart = (
   return chunks
 }
 
-/** How a transfer stands, for people. */
+/** Progress of a transfer, for the status output. */
 export type TransferStatus = {
   readonly member: number
   readonly direction: 'to' | 'from'
-  /** Applied index the snapshot is of. */
+  /** Index of the snapshot. */
   readonly index: number
   readonly state: 'waiting' | 'moving' | 'finishing'
   readonly bytes: number
   readonly totalBytes: number
   /** 0 to 100. */
   readonly percent: number
-  /** Of the attempt under way; 0: not known yet. */
+  /** Rate of the current attempt, or 0 if it is not known yet. */
   readonly bytesPerSecond: number
-  /** Null: not known. */
+  /** Estimated remaining time, or null if it is unknown. */
   readonly secondsLeft: number | null
   readonly attempts: number
   readonly lastError: string
 }
 
-/** Percent, speed and time left. `bytes` were there of `totalBytes`, `fresh` of them since `sinceMs`. */
+/**
+ * Computes percentage, rate and remaining time. `bytes` of `totalBytes` are transferred, `fresh` of them
+ * since `sinceMs`.
+ */
 export const pace = (
   bytes: number,
   totalBytes: number,
@@ -169,35 +170,35 @@ export const pace = (
   }
 }
 
-/** One snapshot on its way to one member. */
-export type Outgoing = {
+/** An outgoing transfer of one snapshot to one member. */
+export type OutgoingSnapshot = {
   readonly to: number
   readonly record: SnapshotRecord
   readonly message: Uint8Array
-  /** Broken attempts in a row without progress. */
+  /** Number of consecutive failed attempts without progress. */
   attempts: number
   notBeforeMs: number
   state: 'waiting' | 'moving' | 'finishing'
-  /** Bytes the receiver has; of them in this attempt; since when. */
+  /** Bytes that the receiver has. `fresh` of them were sent in this attempt, which started at `sinceMs`. */
   bytes: number
   fresh: number
   sinceMs: number
 }
 
 /**
- * Which snapshot goes to whom, and when: the sender's side as a machine. Whoever drives it starts what
- * `starting` returns, and reports to Raft when `failed` or `done` say so: each MsgSnap is answered exactly
- * once.
+ * Schedules outgoing transfers with a concurrency limit and backoff. The caller starts those returned by
+ * `starting`, and reports to Raft after `done` or when `failed` returns true, so that no MsgSnap is reported
+ * twice.
  */
-export class Sendings {
-  private readonly under = new Map<number, Outgoing>()
-  /** By member, kept over offers: Raft offers again at the next heartbeat. */
-  private readonly delays = new Map<number, { failures: number; untilMs: number; lastError: string }>()
+export class SendSchedule {
+  private readonly active = new Map<number, OutgoingSnapshot>()
+  /** Backoff state by member. It outlives an offer, because Raft offers again at the next heartbeat. */
+  private readonly backoffs = new Map<number, { failures: number; untilMs: number; lastError: string }>()
 
-  /** Raft wants this member to have this snapshot. Whatever went to it before is no longer wanted. */
-  offered(to: number, record: SnapshotRecord, message: Uint8Array): Outgoing {
-    const notBeforeMs = this.delays.get(to)?.untilMs ?? Number.NEGATIVE_INFINITY
-    const sending: Outgoing = {
+  /** Schedules a transfer, superseding any earlier one to that member. */
+  offered(to: number, record: SnapshotRecord, message: Uint8Array): OutgoingSnapshot {
+    const notBeforeMs = this.backoffs.get(to)?.untilMs ?? Number.NEGATIVE_INFINITY
+    const transfer: OutgoingSnapshot = {
       to,
       record,
       message,
@@ -208,93 +209,93 @@ export class Sendings {
       fresh: 0,
       sinceMs: 0,
     }
-    this.under.set(to, sending)
-    return sending
+    this.active.set(to, transfer)
+    return transfer
   }
 
-  /** Still the one that is wanted. */
-  current(s: Outgoing): boolean {
-    return this.under.get(s.to) === s
+  /** Returns true if the transfer has not been superseded or canceled. */
+  current(s: OutgoingSnapshot): boolean {
+    return this.active.get(s.to) === s
   }
 
-  /** Those to begin now. They count as moving from here on. */
-  starting(nowMs: number): Outgoing[] {
+  /** Returns the transfers to start now and marks them as running. */
+  starting(nowMs: number): OutgoingSnapshot[] {
     let moving = 0
-    for (const s of this.under.values()) if (s.state !== 'waiting') moving++
-    const begun: Outgoing[] = []
-    for (const s of this.under.values()) {
-      if (moving >= MOST_SENDING || s.state !== 'waiting' || s.notBeforeMs > nowMs) continue
+    for (const s of this.active.values()) if (s.state !== 'waiting') moving++
+    const started: OutgoingSnapshot[] = []
+    for (const s of this.active.values()) {
+      if (moving >= MAX_CONCURRENT_SENDS || s.state !== 'waiting' || s.notBeforeMs > nowMs) continue
       moving++
       s.state = 'moving'
       s.bytes = 0
       s.fresh = 0
       s.sinceMs = nowMs
-      begun.push(s)
+      started.push(s)
     }
-    return begun
+    return started
   }
 
   due(): number {
     let dueMs = Number.POSITIVE_INFINITY
     let moving = 0
-    for (const s of this.under.values())
+    for (const s of this.active.values())
       if (s.state === 'waiting') dueMs = Math.min(dueMs, s.notBeforeMs)
       else moving++
-    return moving >= MOST_SENDING ? Number.POSITIVE_INFINITY : dueMs
+    return moving >= MAX_CONCURRENT_SENDS ? Number.POSITIVE_INFINITY : dueMs
   }
 
-  /** A part is behind us: sent, or (not `fresh`) there already from an earlier attempt. */
-  moved(s: Outgoing, bytes: number, fresh: boolean): void {
+  /** Records progress. `fresh` is false for a part that the receiver has from an earlier attempt. */
+  moved(s: OutgoingSnapshot, bytes: number, fresh: boolean): void {
     s.bytes += bytes
     if (fresh) s.fresh += bytes
   }
 
-  /** The receiver has all of it, safely: report success. */
-  done(s: Outgoing): void {
-    if (this.current(s)) this.under.delete(s.to)
-    this.delays.delete(s.to)
+  /** Records that the receiver has stored the whole snapshot. The caller reports success. */
+  done(s: OutgoingSnapshot): void {
+    if (this.current(s)) this.active.delete(s.to)
+    this.backoffs.delete(s.to)
   }
 
   /**
-   * An attempt ended early. True: report the failure to Raft, which offers again later; false: it is tried
-   * again here.
-   * `final`: trying the same again is of no use (refused, or the file is gone).
+   * Records a failed attempt. Returns true if the caller must report the failure to Raft, and false if it is
+   * retried here. `final` means that a retry is pointless, because the stream was rejected or the file is
+   * gone.
    */
-  failed(s: Outgoing, final: boolean, sentence: string, nowMs: number): boolean {
-    const old = this.delays.get(s.to)
-    // What got through counts: a way that breaks now and then is still a way.
+  failed(s: OutgoingSnapshot, final: boolean, error: string, nowMs: number): boolean {
+    const old = this.backoffs.get(s.to)
+    // Progress resets the backoff, because an unreliable connection can still complete the transfer.
     const failures = s.fresh > 0 && !final ? 1 : (old?.failures ?? 0) + 1
-    const untilMs = nowMs + Math.min(RETRY_MS * 2 ** (failures - 1), LONGEST_RETRY_MS)
-    this.delays.set(s.to, { failures, untilMs, lastError: sentence })
+    const untilMs = nowMs + Math.min(RETRY_MS * 2 ** (failures - 1), MAX_RETRY_MS)
+    this.backoffs.set(s.to, { failures, untilMs, lastError: error })
     if (!this.current(s)) return false
     s.attempts = s.fresh > 0 ? 1 : s.attempts + 1
     s.notBeforeMs = untilMs
     s.state = 'waiting'
-    if (!final && s.attempts < MOST_ATTEMPTS) return false
-    this.under.delete(s.to)
+    if (!final && s.attempts < MAX_ATTEMPTS) return false
+    this.active.delete(s.to)
     return true
   }
 
   /**
-   * The log has a newer snapshot than this one: report the failure to Raft, which offers that one. Nobody is
-   * to blame, so nobody waits longer for it: a log that grows fast would replace each snapshot during the
-   * wait for its turn.
+   * Drops a transfer whose snapshot was replaced. Returns true if the caller must report a failure, after
+   * which Raft offers the new one. There is no backoff, because a fast-growing log could replace every
+   * snapshot during the wait.
    */
-  replaced(s: Outgoing): boolean {
-    return this.current(s) && this.under.delete(s.to)
+  replaced(s: OutgoingSnapshot): boolean {
+    return this.current(s) && this.active.delete(s.to)
   }
 
-  /** Only these are members; null: this replica leads no more, so nothing is its affair. */
+  /** Drops the transfers to all but `members`. Null drops all, for when leadership is lost. */
   only(members: ReadonlySet<number> | null): void {
-    for (const to of [...this.under.keys(), ...this.delays.keys()])
+    for (const to of [...this.active.keys(), ...this.backoffs.keys()])
       if (members === null || !members.has(to)) {
-        this.under.delete(to)
-        this.delays.delete(to)
+        this.active.delete(to)
+        this.backoffs.delete(to)
       }
   }
 
   status(nowMs: number): TransferStatus[] {
-    return [...this.under.values()].map((s) => ({
+    return [...this.active.values()].map((s) => ({
       member: s.to,
       direction: 'to',
       index: s.record.index,
@@ -303,7 +304,7 @@ export class Sendings {
       totalBytes: s.record.bytes,
       ...pace(s.bytes, s.record.bytes, s.fresh, s.sinceMs, s.state === 'waiting' ? s.sinceMs : nowMs),
       attempts: s.attempts,
-      lastError: this.delays.get(s.to)?.lastError ?? '',
+      lastError: this.backoffs.get(s.to)?.lastError ?? '',
     }))
   }
 }

@@ -1,11 +1,11 @@
-// The side that is dialled: who may come in, and what they send. Answers go back on the same connection;
-// whatever else we have to say to a member goes by the connection that we dialled. Refuses: other clusters,
-// members that were removed, frames in another one's name, and old connections of a member that has dialled
-// again: what they might still deliver is too late.
+// The accepting side of the replica transport: admits incoming connections and dispatches their frames. Only
+// direct responses are sent on an accepted connection; all other messages use the connection that this
+// replica dialed. Rejects other clusters, removed members and frames with a wrong sender or recipient. A
+// member's new connection closes its old one, whose frames would be stale.
 
 import type { Server, Socket } from 'node:net'
-import { nameFault, speaksFor, type Who } from './certificates.ts'
-import { GREETING_MS } from './dial.ts'
+import { type MemberName, nameMismatchMessage, namesMatchMember } from './certificates.ts'
+import { HANDSHAKE_TIMEOUT_MS } from './dial.ts'
 import {
   ANSWER,
   type Frame,
@@ -21,95 +21,107 @@ import {
   STREAM_END,
   WELCOME,
 } from './frame.ts'
-import { decodeHello, decodeRefusal, encodeRefusal, type Hello, type Refusal } from './frame-body.ts'
-import { listenerOf, type Opened, type Takes } from './listener.ts'
-import type { Pen } from './pen.ts'
-import type { Refusals } from './refusals.ts'
-import { FORSAKEN_MS, inForce, type Security } from './security.ts'
+import { decodeHello, decodeRejection, encodeRejection, type Hello, type Rejection } from './frame-body.ts'
+import { listenerOf, type Opened, type PortAuth } from './listener.ts'
+import type { FrameWriter } from './pen.ts'
+import type { RejectionLog } from './refusals.ts'
+import { CA_REMOVAL_GRACE_MS, isCredentialActive, type Security } from './security.ts'
 import { KnownNetworks, networkOf } from './strangers.ts'
 import { IncomingStreams } from './stream.ts'
-import { CHANNELS, type Rival, type StreamBegin, type StreamSink } from './transport.ts'
+import { CHANNELS, type CompetingIncarnation, type StreamBegin, type StreamSink } from './transport.ts'
 import { type Counters, newCounters, Wire } from './wire.ts'
 
-/** What may wait to be answered, bytes: answers are small. */
-const ANSWER_BYTES = 4 * 1024 * 1024
-/**
- * A connection that says nothing for this long is closed: its other end pings many times in it. Milliseconds.
- */
-const SILENT_MS = 60_000
-/** Networks remembered from which the key was proved, here or there. */
-const PROVED_MOST = 256
+/** Maximum size of the queued responses on an accepted connection. */
+const MAX_RESPONSE_BYTES = 4 * 1024 * 1024
+/** Idle timeout of an accepted connection. The other side pings many times within it. */
+const IDLE_TIMEOUT_MS = 60_000
+/** Maximum number of remembered networks in which a replica has authenticated, in either direction. */
+const MAX_AUTHENTICATED_NETWORKS = 256
 
 export type AcceptOptions = {
   readonly security: Security
-  readonly refusals: Refusals
-  readonly pen: Pen
+  readonly refusals: RejectionLog
+  readonly pen: FrameWriter
   readonly now: () => number
-  /** Of a member that is known; null: count it nowhere. */
+  /** Returns a known member's traffic counters, or null for an unknown one. */
   readonly countersOf: (member: number) => Counters | null
-  readonly admit: (hello: Hello, rival: Rival | null) => Refusal | null
-  /** Name of a member that is known, and where it is; null: it is not. */
-  readonly whoIs: (member: number) => Who | null
-  /** A life that was silent for longer is no rival of another one, milliseconds. */
+  readonly admit: (hello: Hello, rival: CompetingIncarnation | null) => Rejection | null
+  /** Returns a known member's name and host, or null for an unknown one. */
+  readonly whoIs: (member: number) => MemberName | null
+  /** An incarnation that has been silent for longer does not conflict with a new one. */
   readonly deadMs: number
-  /** `from`: the IP address it dialled from; '' when that is gone already. */
+  /**
+   * Called when a new incarnation of a member connects. `from` is its IP address, or '' if the socket is
+   * already closed.
+   */
   readonly started: (member: number, incarnation: number, from: string) => void
-  /** RAFT, BATCH, NOTICE, KEEPALIVE. */
+  /**
+   * Handles the frames that the transport does not process itself, such as RAFT, BATCH, NOTICE and KEEPALIVE.
+   */
   readonly frame: (frame: Frame) => void
   readonly received: () => void
   readonly turnedAway: (from: string, sentence: string) => void
-  readonly stream: (begin: StreamBegin) => StreamSink | Refusal
+  readonly stream: (begin: StreamBegin) => StreamSink | Rejection
   readonly question: (question: Uint8Array) => Promise<Uint8Array>
 }
 
 type Accepted = {
   readonly wire: Wire
   readonly how: Opened
-  /** Since when what opened it would open nothing any more. */
+  /** Time since which this connection's credentials are no longer trusted, or Infinity. */
   forsakenMs: number
   hello: Hello | null
   streams: IncomingStreams | null
-  /** Nonce of another life that has dialled, so that this one was asked whether it is there; its answer. */
+  /**
+   * Nonce of the competing incarnation for which this connection was pinged. `aliveFor` is set to it when the
+   * pong arrives.
+   */
   askedFor: string
   aliveFor: string
 }
 
 export class Acceptor {
-  /** One port, and a second one for certificates where there are any. */
+  /** The replica port's server, and a second one for certificates if they are configured. */
   readonly servers: readonly Server[]
   private readonly o: AcceptOptions
   private readonly all = new Set<Accepted>()
-  /** By member and channel: the connection that counts, or counted last. */
+  /** The latest admitted connection, by member and channel. */
   private readonly newest = new Map<string, { hello: Hello; accepted: Accepted }>()
 
   private closing = false
-  /** Where members are as they were told, and where the key was proved. */
-  private told: ReadonlySet<string> = new Set()
-  private readonly proved = new KnownNetworks(PROVED_MOST)
+  /**
+   * Networks of the members' configured addresses. The next field holds those in which a replica has
+   * authenticated.
+   */
+  private memberNetworks: ReadonlySet<string> = new Set()
+  private readonly authenticatedNetworks = new KnownNetworks(MAX_AUTHENTICATED_NETWORKS)
 
   constructor(options: AcceptOptions) {
     this.o = options
-    this.servers = takenBy(options.security).map((takes) =>
+    this.servers = authMethodsOf(options.security).map((takes) =>
       listenerOf({
         takes,
-        isKnown: (network) => this.told.has(network) || this.proved.has(network),
+        isKnown: (network) => this.memberNetworks.has(network) || this.authenticatedNetworks.has(network),
         opened: (socket, how) => this.open(socket, how),
-        refused: (from, failure) => this.remember({ from, ...failure }),
+        refused: (from, failure) => this.recordRejection({ from, ...failure }),
       }),
     )
   }
 
-  /** Hosts of members: no crowd of strangers elsewhere keeps them out. Names count once they were reached. */
+  /**
+   * Sets the members' hosts, which unauthenticated connections from elsewhere cannot crowd out. A host name
+   * counts only after it has been reached.
+   */
   expect(hosts: readonly string[]): void {
-    this.told = new Set(hosts.map(networkOf))
+    this.memberNetworks = new Set(hosts.map(networkOf))
   }
 
-  /** A member was reached there. */
+  /** Records an address at which a member has authenticated. */
   reached(address: string): void {
-    if (address !== '') this.proved.proved(address)
+    if (address !== '') this.authenticatedNetworks.proved(address)
   }
 
-  /** Ends what a member has dialled. */
+  /** Closes all connections accepted from `member`. */
   drop(member: number, reason: string): void {
     for (const a of [...this.all]) if (a.hello?.from === member) a.wire.close(reason)
   }
@@ -120,13 +132,14 @@ export class Acceptor {
 
   sweep(nowMs: number): void {
     for (const a of [...this.all]) {
-      a.forsakenMs = inForce(this.o.security, a.how.proof)
+      a.forsakenMs = isCredentialActive(this.o.security, a.how.proof)
         ? Number.POSITIVE_INFINITY
         : Math.min(a.forsakenMs, nowMs)
       const forMs = nowMs - a.forsakenMs
       if (forMs >= 0 && a.how.names === null) a.wire.close('its network key was taken away')
-      else if (forMs >= FORSAKEN_MS) a.wire.close('the authority of its certificate was taken away')
-      else if (!a.wire.holdsReading && nowMs - a.wire.heardMs > SILENT_MS) a.wire.close('silent for too long')
+      else if (forMs >= CA_REMOVAL_GRACE_MS) a.wire.close('the authority of its certificate was taken away')
+      else if (!a.wire.holdsReading && nowMs - a.wire.heardMs > IDLE_TIMEOUT_MS)
+        a.wire.close('silent for too long')
     }
   }
 
@@ -138,11 +151,11 @@ export class Acceptor {
   }
 
   private open(socket: Socket, how: Opened): void {
-    // Its handshake was under way: nobody would end it any more.
+    // The handshake finished after `close`, so nothing else would close this socket.
     if (this.closing) return void socket.destroy()
     const from = socket.remoteAddress ?? 'somebody'
     this.reached(socket.remoteAddress ?? '')
-    const wire = new Wire(socket, ANSWER_BYTES, newCounters(), this.o.now, {
+    const wire = new Wire(socket, MAX_RESPONSE_BYTES, newCounters(), this.o.now, {
       frame: (frame) => this.take(accepted, frame, from),
       read: () => {
         if (accepted.hello !== null) this.o.received()
@@ -159,14 +172,14 @@ export class Acceptor {
     }
     const timer = setTimeout(() => {
       if (accepted.hello === null) wire.close('it did not greet')
-    }, GREETING_MS)
+    }, HANDSHAKE_TIMEOUT_MS)
     this.all.add(accepted)
   }
 
   private take(a: Accepted, frame: Frame, from: string): Promise<void> | undefined {
     if (a.hello === null) {
-      if (frame.kind === QUESTION) return this.ask(a, frame)
-      this.greet(a, frame, from)
+      if (frame.kind === QUESTION) return this.handleQuery(a, frame)
+      this.handleHello(a, frame, from)
       return
     }
     const { self } = this.o.pen
@@ -202,25 +215,26 @@ export class Acceptor {
     }
   }
 
-  private async ask(a: Accepted, frame: Frame): Promise<void> {
-    const answer = await this.o.question(Uint8Array.from(frame.body))
-    this.o.pen.plain(a.wire, ANSWER, frame.from, answer.subarray(0, MAX_FRAME_BYTES - HEADER_BYTES))
+  private async handleQuery(a: Accepted, frame: Frame): Promise<void> {
+    const response = await this.o.question(Uint8Array.from(frame.body))
+    this.o.pen.plain(a.wire, ANSWER, frame.from, response.subarray(0, MAX_FRAME_BYTES - HEADER_BYTES))
     a.wire.finish('answered')
   }
 
-  private greet(a: Accepted, frame: Frame, from: string): void {
+  private handleHello(a: Accepted, frame: Frame, from: string): void {
     if (frame.kind === REFUSED) {
-      this.disbelieved(a, frame, from)
+      this.handleCertificateRejected(a, frame, from)
       return
     }
     const hello = frame.kind === HELLO ? decodeHello(frame.body) : null
-    const refusal: Refusal | null =
-      hello === null ? { code: 'malformed', sentence: 'that is no greeting' } : this.judge(hello, a.how)
-    if (hello === null || refusal !== null) {
-      const certificate = refusal!.code === 'certificate'
-      const sentence = certificate ? refusal!.sentence : `${nameOf(hello)}: ${refusal!.sentence}`
-      if (!PASSING.includes(refusal!.code)) this.remember({ from, name: hello?.name, sentence, certificate })
-      this.o.pen.plain(a.wire, REFUSED, frame.from, encodeRefusal(refusal!))
+    const rejection: Rejection | null =
+      hello === null ? { code: 'malformed', sentence: 'that is no greeting' } : this.checkHello(hello, a.how)
+    if (hello === null || rejection !== null) {
+      const certificate = rejection!.code === 'certificate'
+      const sentence = certificate ? rejection!.sentence : `${nameOf(hello)}: ${rejection!.sentence}`
+      if (!TRANSIENT_CODES.includes(rejection!.code))
+        this.recordRejection({ from, name: hello?.name, sentence, certificate })
+      this.o.pen.plain(a.wire, REFUSED, frame.from, encodeRejection(rejection!))
       a.wire.finish('refused')
       return
     }
@@ -228,31 +242,33 @@ export class Acceptor {
     const last = this.newest.get(key)
     last?.accepted.wire.close('superseded by a newer connection')
     for (const rival of this.rivals(hello)) rival.wire.close('another life of this member took over')
-    const began = !CHANNELS.some((c) => {
+    const isNewIncarnation = !CHANNELS.some((c) => {
       const known = this.newest.get(`${hello.from} ${c}`)?.hello
-      return known?.incarnation === hello.incarnation && sameLife(known, hello)
+      return known?.incarnation === hello.incarnation && sameIncarnation(known, hello)
     })
     this.newest.set(key, { hello, accepted: a })
     this.o.refusals.settled(from, hello.name, a.how.names === null ? 'key' : 'certificate')
     a.hello = hello
     a.wire.counters = this.o.countersOf(hello.from) ?? a.wire.counters
     a.wire.allow(MAX_FRAME_BYTES - HEADER_BYTES)
-    if (began) this.o.started(hello.from, hello.incarnation, a.wire.socket.remoteAddress ?? '')
+    if (isNewIncarnation) this.o.started(hello.from, hello.incarnation, a.wire.socket.remoteAddress ?? '')
     this.o.pen.plain(a.wire, WELCOME, hello.from)
   }
 
-  /** What this replica shows does not do for whoever dialled: it says why, and goes. */
-  private disbelieved(a: Accepted, frame: Frame, from: string): void {
-    const { sentence = 'it does not say why' } = decodeRefusal(frame.body) ?? {}
-    this.remember({ from, name: a.how.names?.[0]?.split('.')[0], sentence, certificate: true })
+  /**
+   * Handles a client that rejects this replica's certificate: records its reason and closes the connection.
+   */
+  private handleCertificateRejected(a: Accepted, frame: Frame, from: string): void {
+    const { sentence = 'it does not say why' } = decodeRejection(frame.body) ?? {}
+    this.recordRejection({ from, name: a.how.names?.[0]?.split('.')[0], sentence, certificate: true })
     a.wire.close('it does not believe this replica')
   }
 
-  private judge(hello: Hello, { names }: Opened): Refusal | null {
+  private checkHello(hello: Hello, { names }: Opened): Rejection | null {
     const { self } = this.o.pen
     const who = this.o.whoIs(hello.from) ?? { name: hello.name, host: hostOf(hello.address) }
-    if (names !== null && !speaksFor(names, who))
-      return { code: 'certificate', sentence: nameFault(names, who) }
+    if (names !== null && !namesMatchMember(names, who))
+      return { code: 'certificate', sentence: nameMismatchMessage(names, who) }
     if (self.clusterId === '')
       return { code: 'no cluster yet', sentence: `"${self.name}" belongs to no cluster yet` }
     if (hello.clusterId !== self.clusterId)
@@ -268,7 +284,7 @@ export class Acceptor {
     const last = this.newest.get(`${hello.from} ${hello.channel}`)?.hello
     const older =
       last !== undefined &&
-      sameLife(last, hello) &&
+      sameIncarnation(last, hello) &&
       (hello.incarnation < last.incarnation ||
         (hello.incarnation === last.incarnation && hello.dial <= last.dial))
     if (older) return { code: 'superseded', sentence: 'a newer connection is there' }
@@ -276,45 +292,47 @@ export class Acceptor {
     const rivals = this.rivals(hello).filter((r) => nowMs - r.wire.heardMs <= this.o.deadMs)
     const nonce = hello.life?.nonce ?? ''
     const alive = rivals.some((r) => r.aliveFor === nonce)
-    const refusal = this.o.admit(hello, rivals.length === 0 ? null : { alive })
-    if (refusal?.code === 'held')
+    const rejection = this.o.admit(hello, rivals.length === 0 ? null : { alive })
+    if (rejection?.code === 'held')
       for (const rival of rivals) {
         rival.askedFor = nonce
         this.o.pen.plain(rival.wire, PING, hello.from)
       }
-    return refusal
+    return rejection
   }
 
-  /** Connections of the same member in another life. */
+  /** Returns the connections of other incarnations of the same member. */
   private rivals(hello: Hello): Accepted[] {
     if (hello.life === undefined) return []
-    return [...this.all].filter((a) => a.hello?.from === hello.from && !sameLife(a.hello, hello))
+    return [...this.all].filter((a) => a.hello?.from === hello.from && !sameIncarnation(a.hello, hello))
   }
 
-  private remember(dial: Parameters<Refusals['add']>[0]): void {
+  private recordRejection(dial: Parameters<RejectionLog['add']>[0]): void {
     this.o.refusals.add(dial, this.o.now())
     this.o.turnedAway(dial.from, dial.sentence)
   }
 }
 
-/** One that does not tell of its life may be any. */
-const sameLife = (a: Hello, b: Hello): boolean =>
+/**
+ * Returns true if two hellos may come from the same incarnation. One without incarnation details matches any.
+ */
+const sameIncarnation = (a: Hello, b: Hello): boolean =>
   a.life === undefined || b.life === undefined || a.life.nonce === b.life.nonce
 
-/** Refusals that end by themselves, soon: nobody need know. */
-const PASSING: readonly string[] = ['superseded', 'held', 'no cluster yet']
+/** Codes of transient rejections, which are not recorded. */
+const TRANSIENT_CODES: readonly string[] = ['superseded', 'held', 'no cluster yet']
 
 const nameOf = (hello: Hello | null): string =>
   hello === null ? 'somebody' : `"${hello.name}" (member ${hello.from})`
 
-/** `host:port` as it was told, without its port. */
+/** Strips the port from `host:port`. */
 const hostOf = (address = ''): string => address.replace(/:\d+$/, '')
 
-/** What each port takes: the second one is for certificates. */
-const takenBy = (security: Security): readonly Takes[] => {
+/** Returns the authentication method of each port. The second port is for certificates. */
+const authMethodsOf = (security: Security): readonly PortAuth[] => {
   if (security === 'plain') return [{ kind: 'plain' }]
   const { keys, certificates } = security
   if (certificates === undefined || certificates === null) return [{ kind: 'keys', keys }]
-  const certified: Takes = { kind: 'certificates', pem: certificates.pem }
+  const certified: PortAuth = { kind: 'certificates', pem: certificates.pem }
   return [certificates.required ? certified : { kind: 'keys', keys }, certified]
 }

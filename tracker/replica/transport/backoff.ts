@@ -1,16 +1,20 @@
-// How long to wait before the next dial. Pure.
-// Refuses: to give up; a member that is gone for good is taken out of the list by whoever knows that.
+// Exponential backoff with jitter for redialing a member. Dialing continues until the member is removed from
+// the peer list.
 
-const FIRST_MS = 50
-/** Half of the shortest usual election timeout: a member that is back is met again before it could matter. */
-const MOST_MS = 1000
-/** After the other side said no: only a person changes that. */
+const INITIAL_MS = 50
+/**
+ * Maximum delay. It is half the usual election timeout, so that a restarted member is reconnected before an
+ * election starts.
+ */
+const MAX_MS = 1000
+/** Delay after a rejection, which usually needs an administrator to resolve. */
 const REFUSED_MS = 2000
 
 /**
- * `failures`: dials in a row that came to nothing, at least 1. `random`: 0 up to 1; the wait varies by half.
+ * Returns the delay before the next dial. `failures` is the number of consecutive failures, at least 1.
+ * `random`, in [0, 1), shortens the delay by up to half.
  */
 export const backoffMs = (failures: number, refused: boolean, random: number): number => {
-  const whole = refused ? REFUSED_MS : Math.min(MOST_MS, FIRST_MS * 2 ** Math.min(failures - 1, 20))
-  return whole * (1 - random / 2)
+  const baseMs = refused ? REFUSED_MS : Math.min(MAX_MS, INITIAL_MS * 2 ** Math.min(failures - 1, 20))
+  return baseMs * (1 - random / 2)
 }

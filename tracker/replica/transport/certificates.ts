@@ -1,9 +1,7 @@
-// Replicas that know each other by certificates: TLS 1.3, both sides show one, and each believes only the
-// authorities that it was given, never those of the system: whoever has a certificate for the web is nobody
-// here. A certificate speaks for the members that it names. Peers are dialled by address, but an address may
-// change hands: so the name is the member's. One of the certificate's DNS names must be that name (`r1`), or
-// begin with it (`skep-0.skep.default.svc`, as a pod of a StatefulSet is called), or be a wildcard for where
-// the member is. Refuses: subjects (CN), and sessions resumed without showing anything.
+// Mutual TLS 1.3 between replicas. Each side trusts only its configured CAs, never the system's. Certificates
+// are matched against the member's name, because addresses can be reassigned. One DNS name must equal that
+// name (`r1`), start with it (`skep-0.skep.default.svc`, as for a StatefulSet pod), or be a wildcard that
+// covers the member's host. The subject CN is ignored, and resumed sessions are rejected.
 
 import { constants, X509Certificate } from 'node:crypto'
 import {
@@ -14,27 +12,27 @@ import {
   type TlsOptions,
 } from 'node:tls'
 
-/** Contents of files: this replica's certificate, followed by what leads to its authority, and its key. */
+/** PEM contents: this replica's certificate chain and private key. */
 export type Pem = {
   readonly cert: string
   readonly key: string
-  /** Authorities that are believed; two while one takes the other's place. */
+  /** Trusted CA certificates. There are two during a CA rotation. */
   readonly ca: string
 }
 
 const COMMON = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' } as const
 
-/** For `tls.createServer`, and for its `setSecureContext` when there are others. */
+/** Returns options for `tls.createServer`, and for `setSecureContext` after a reload. */
 export const certifiedServer = ({ cert, key, ca }: Pem): TlsOptions => ({
   ...COMMON,
   ...{ cert, key, ca },
   secureOptions: constants.SSL_OP_NO_TICKET,
   requestCert: true,
-  // Judged by `certificateFault`, so that whoever is turned away hears why.
+  // Certificates are verified after the handshake, so that a rejected client can be told why.
   rejectUnauthorized: false,
 })
 
-/** For `tls.connect`. */
+/** Returns options for `tls.connect`. */
 export const certifiedClient = (pem: Pem): TlsConnectOptions => ({
   secureContext: contextOf(pem),
   rejectUnauthorized: false,
@@ -52,7 +50,7 @@ const contextOf = (pem: Pem): SecureContext => {
   return context
 }
 
-/** Of a PEM text that has been looked at. */
+/** Parses all certificates in an already validated PEM text. */
 export const certificatesIn = (text: string): X509Certificate[] =>
   (text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? []).map(
     (block) => new X509Certificate(block),
@@ -60,7 +58,7 @@ export const certificatesIn = (text: string): X509Certificate[] =>
 
 const roots = new WeakMap<Pem, ReadonlySet<string>>()
 
-/** Fingerprints of the authorities that are believed. */
+/** Returns the fingerprints of the trusted CAs. */
 export const rootsOf = (pem: Pem): ReadonlySet<string> => {
   const known = roots.get(pem)
   if (known !== undefined) return known
@@ -69,35 +67,36 @@ export const rootsOf = (pem: Pem): ReadonlySet<string> => {
   return all
 }
 
-/** Fingerprint of the authority that the other side's certificate leads to; '': it leads to none. */
+/** Returns the fingerprint of the root of the peer's certificate chain, or '' if there is no certificate. */
 export const rootOf = (socket: TLSSocket): string => {
   let at = socket.getPeerCertificate(true)
-  for (let n = 0; n < MOST_ISSUERS && at?.issuerCertificate !== undefined; n++) {
+  for (let n = 0; n < MAX_CHAIN_LENGTH && at?.issuerCertificate !== undefined; n++) {
     if (at.issuerCertificate.fingerprint256 === at.fingerprint256) return at.fingerprint256
     at = at.issuerCertificate
   }
   return at?.fingerprint256 ?? ''
 }
 
-/** Certificates between one and its authority. */
-const MOST_ISSUERS = 10
+/** Maximum length of a certificate chain to follow. */
+const MAX_CHAIN_LENGTH = 10
 
-/** DNS names that the other side's certificate is for, as it says. */
+/** Returns the DNS names in the peer's certificate, without verifying it. */
 export const namesOf = (socket: TLSSocket): readonly string[] =>
   dnsNamesOf(socket.getPeerCertificate()?.subjectaltname)
 
-/** Those of a subjectAltName as Node writes it: `DNS:r1, IP Address:10.0.0.1`. */
+/** Extracts the DNS names from a subjectAltName in Node's format: `DNS:r1, IP Address:10.0.0.1`. */
 export const dnsNamesOf = (text = ''): readonly string[] => {
-  // Names in quotes hold what no name of a host does, and could pass for several.
+  // Node quotes names with special characters. They are not valid host names and could be mistaken for
+  // several names.
   if (text.includes('"')) return []
   return [...text.matchAll(/(?:^|, )DNS:([^,\s]+)/g)].map((found) => found[1]!.toLowerCase())
 }
 
-/** A member by its name, and where it is known to be. */
-export type Who = { readonly name: string; readonly host: string }
+/** A member's name and known host. */
+export type MemberName = { readonly name: string; readonly host: string }
 
-/** Does a certificate for these names speak for this member? */
-export const speaksFor = (names: readonly string[], { name, host }: Who): boolean => {
+/** Returns true if a certificate with these DNS names is valid for the member. */
+export const namesMatchMember = (names: readonly string[], { name, host }: MemberName): boolean => {
   const own = name.toLowerCase()
   const at = host.toLowerCase().replace(/\.$/, '')
   return names.some(
@@ -105,31 +104,34 @@ export const speaksFor = (names: readonly string[], { name, host }: Who): boolea
   )
 }
 
-/** Why the other side's certificate speaks for nobody, or not for this one; '': it does. */
-export const certificateFault = (socket: TLSSocket, who: Who | null): string => {
+/**
+ * Verifies the peer's certificate, and its name if the member is given. Returns an error message, or '' if it
+ * is valid.
+ */
+export const verifyPeerCertificate = (socket: TLSSocket, who: MemberName | null): string => {
   const names = namesOf(socket)
-  const called = `the certificate for ${names.slice(0, NAMES_TOLD).join(', ') || 'nobody'}`
+  const description = `the certificate for ${names.slice(0, MAX_NAMES_SHOWN).join(', ') || 'nobody'}`
   if (socket.isSessionReused()) return 'a session that was kept is no certificate'
-  if (!socket.authorized) return doubtOf(socket, called)
-  return who === null || speaksFor(names, who) ? '' : nameFault(names, who)
+  if (!socket.authorized) return authorizationErrorMessage(socket, description)
+  return who === null || namesMatchMember(names, who) ? '' : nameMismatchMessage(names, who)
 }
 
-/** Why a certificate for these names is none for this member. */
-export const nameFault = (names: readonly string[], { name }: Who): string =>
-  `the certificate for ${names.slice(0, NAMES_TOLD).join(', ') || 'nobody'} does not speak for "${name}": ` +
+/** Returns the error message for a certificate whose names do not match the member. */
+export const nameMismatchMessage = (names: readonly string[], { name }: MemberName): string =>
+  `the certificate for ${names.slice(0, MAX_NAMES_SHOWN).join(', ') || 'nobody'} does not speak for "${name}": ` +
   `one of its DNS names must be ${name}, or begin with "${name}."`
 
-/** Names told in a sentence. */
-const NAMES_TOLD = 3
+/** Maximum number of names listed in an error message. */
+const MAX_NAMES_SHOWN = 3
 
-const doubtOf = (socket: TLSSocket, called: string): string => {
+const authorizationErrorMessage = (socket: TLSSocket, description: string): string => {
   const certificate = socket.getPeerCertificate()
   const code = String(socket.authorizationError)
   if (certificate?.valid_to === undefined) return 'no certificate was shown'
-  if (code === 'CERT_HAS_EXPIRED') return `${called} has expired (${certificate.valid_to})`
+  if (code === 'CERT_HAS_EXPIRED') return `${description} has expired (${certificate.valid_to})`
   if (code === 'CERT_NOT_YET_VALID')
-    return `${called} is valid from ${certificate.valid_from} on: is a clock wrong?`
+    return `${description} is valid from ${certificate.valid_from} on: is a clock wrong?`
   if (code === 'INVALID_PURPOSE')
-    return `${called} may not be used for this: it needs both extended key usages, serverAuth and clientAuth`
-  return `${called} comes from an authority that --replica-tls-ca does not have (${code})`
+    return `${description} may not be used for this: it needs both extended key usages, serverAuth and clientAuth`
+  return `${description} comes from an authority that --replica-tls-ca does not have (${code})`
 }

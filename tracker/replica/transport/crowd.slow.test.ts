@@ -1,4 +1,5 @@
-// The replica port among strangers: no crowd keeps a member out, and no key opens it after it was taken away.
+// Tests the replica port under hostile connections: floods must not lock members out, and a removed key must
+// not give access.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -6,13 +7,13 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { Random } from '@skep/testing/random.ts'
-import { others, papers } from '../../replica-thread/papers.case.ts'
+import { foreignCa, replicaPem } from '../../replica-thread/papers.case.ts'
 import { certifiedClient } from './certificates.ts'
 import { clientTls, pskOf, pskRing } from './psk.ts'
 import { KEY, OTHER_KEY, ring, type TestMember, withMembers } from './transport.case.ts'
 
-/** Keeps so many connections open from this address: one that is closed is opened again at once. */
-function crowd(port: number, localAddress: string, most: number) {
+/** Keeps a fixed number of connections open from `localAddress`, reopening each one that is closed. */
+function flood(port: number, localAddress: string, count: number) {
   const sockets = new Set<Socket>()
   let ended = false
   let refused = 0
@@ -27,7 +28,7 @@ function crowd(port: number, localAddress: string, most: number) {
       setImmediate(open)
     })
   }
-  for (let i = 0; i < most; i++) open()
+  for (let i = 0; i < count; i++) open()
   return {
     closed: () => refused,
     end(): void {
@@ -41,13 +42,13 @@ const restarted = {
   self: { clusterId: '0123456789abcdef0123456789abcdef', id: 2, name: 'r2', level: 1, incarnation: 2 },
 }
 
-test('600 idle connections do not keep a restarted member out', { timeout: 60_000 }, () =>
+test('600 idle connections do not lock out a restarted member', { timeout: 60_000 }, () =>
   withMembers(
     [{}, restarted],
     async (a, b) => {
-      // It was known under its address before.
+      // The member's address is known in advance.
       a!.transport.setPeers([b!.peer])
-      const others = crowd(a!.address.port, '127.0.0.2', 600)
+      const others = flood(a!.address.port, '127.0.0.2', 600)
       try {
         await a!.until(() => a!.events.some((e) => e.startsWith('turned away')))
         b!.transport.setPeers([a!.peer])
@@ -60,21 +61,21 @@ test('600 idle connections do not keep a restarted member out', { timeout: 60_00
   ),
 )
 
-/** With `session`: what was kept of an earlier connection; else with the key. */
-const dialled = (port: number, options: object): TLSSocket => {
+/** Opens a TLS connection that ignores errors and discards input. */
+const dialTls = (port: number, options: object): TLSSocket => {
   const socket = tlsConnect({ port, host: '127.0.0.1', rejectUnauthorized: false, ...options })
   socket.on('error', () => {})
   socket.resume()
   return socket
 }
 
-test('a session kept from before opens the port neither after the key was taken away nor before', async () => {
+test('a saved TLS session is never resumed, before or after its key is removed', async () => {
   let keys = pskRing(`${OTHER_KEY}\n${KEY}`)
   await withMembers(
     [{ security: { keys: () => keys } }],
     async (a) => {
       const { port } = a!.address
-      const first = dialled(port, clientTls(pskOf(KEY)))
+      const first = dialTls(port, clientTls(pskOf(KEY)))
       const [session] = (await once(first, 'session')) as [Buffer]
       assert.ok(first.isSessionReused(), 'by the key')
       const kept = [session, first.getSession()!]
@@ -82,7 +83,7 @@ test('a session kept from before opens the port neither after the key was taken 
       const without = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' }
       const tried = async (): Promise<void> => {
         for (const session of kept) {
-          const again = dialled(port, { ...without, session })
+          const again = dialTls(port, { ...without, session })
           let opened = false
           again.once('secureConnect', () => {
             opened = again.isSessionReused()
@@ -102,7 +103,7 @@ test('a session kept from before opens the port neither after the key was taken 
 
 const connects = (a: TestMember): number => a.stateOf(2)!.connects
 
-test('a key that is taken away here ends what was dialled with it, though the other side still takes it', async () => {
+test('removing a key locally closes the connections dialed with it, even if the other side still accepts it', async () => {
   let mine = pskRing(`${OTHER_KEY}\n${KEY}`)
   const its = pskRing(`${KEY}\n${OTHER_KEY}`)
   await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a) => {
@@ -112,11 +113,11 @@ test('a key that is taken away here ends what was dialled with it, though the ot
   })
 })
 
-test('noise, broken handshakes and strangers with certificates of their own leave the port for certificates as it was', {
+test('random bytes, broken handshakes and foreign certificates do not disrupt the certificate port', {
   timeout: 240_000,
 }, async () => {
   const certificates = (name: string) => {
-    const pem = papers(name)
+    const pem = replicaPem(name)
     return { ...ring(KEY), certificates: { pem: () => pem, port: 0, distance: 0, required: true } }
   }
   await withMembers(
@@ -124,19 +125,19 @@ test('noise, broken handshakes and strangers with certificates of their own leav
     async (a, b) => {
       const random = new Random(14)
       const { port } = a!.address
-      const greeting = await firstBytes(certifiedClient(papers('r2')))
-      const stranger = certifiedClient(papers('r2', others))
+      const clientHello = await firstBytes(certifiedClient(replicaPem('r2')))
+      const foreignClient = certifiedClient(replicaPem('r2', foreignCa))
       const noise = (): Uint8Array => {
-        const bytes = Uint8Array.from(greeting.subarray(0, random.below(greeting.length) + 1))
+        const bytes = Uint8Array.from(clientHello.subarray(0, random.below(clientHello.length) + 1))
         for (let n = random.below(6); n > 0; n--) bytes[random.below(bytes.length)] = random.below(256)
         return random.below(4) === 0 ? bytes.map(() => random.below(256)) : bytes
       }
       const one = async (): Promise<void> => {
-        const socket = random.below(8) === 0 ? dialled(port, stranger) : connect(port, '127.0.0.1')
+        const socket = random.below(8) === 0 ? dialTls(port, foreignClient) : connect(port, '127.0.0.1')
         const closed = new Promise((resolve) => socket.on('close', resolve))
         socket.on('error', () => {})
         socket.resume()
-        // Some stay until they are shown out.
+        // Some connections stay open until the server closes them.
         if (random.below(16) === 0) socket.write(noise())
         else socket.end(noise())
         await closed
@@ -157,11 +158,11 @@ test('noise, broken handshakes and strangers with certificates of their own leav
   )
 })
 
-/** What a TLS client says first. */
+/** Returns the ClientHello of a TLS client with these options. */
 const firstBytes = async (options: object): Promise<Buffer> => {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
-  const client = dialled((server.address() as AddressInfo).port, options)
+  const client = dialTls((server.address() as AddressInfo).port, options)
   const [socket] = (await once(server, 'connection')) as [Socket]
   const [bytes] = (await once(socket, 'data')) as [Buffer]
   client.destroy()

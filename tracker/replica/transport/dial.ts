@@ -1,30 +1,30 @@
-// Opens connections: TLS with the network key or by certificate, or plain where somebody measures what TLS
-// costs. Refuses: to cache names. A member that moved is found at its new address with the next dial.
+// Opens outgoing connections: TLS with the network key (PSK) or certificates, or plaintext for benchmarks.
+// DNS results are not cached, so each dial finds a moved member.
 
 import { connect, type LookupFunction, type Socket } from 'node:net'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
-import { certificateFault, certifiedClient, rootOf, type Who } from './certificates.ts'
+import { certifiedClient, type MemberName, rootOf, verifyPeerCertificate } from './certificates.ts'
 import { refusedFrame } from './frame-body.ts'
-import { clientTls, isWrongKey, provedKey } from './psk.ts'
-import type { DialFailure, Proof, Security, Way } from './security.ts'
+import { clientTls, isWrongKey, usedPsk } from './psk.ts'
+import type { DialFailure, DialRoute, Proof, Security } from './security.ts'
 import type { Address } from './transport.ts'
 
-/** How long a stranger may take to prove the key and to say who it is, milliseconds. */
-export const GREETING_MS = 5000
+/** Time limit for a new connection to authenticate and identify itself. */
+export const HANDSHAKE_TIMEOUT_MS = 5000
 
 export type DialOptions = {
-  readonly way: Way
+  readonly way: DialRoute
   readonly security: Security
   readonly lookup?: LookupFunction | undefined
-  /** Of the replica that dials. */
+  /** Name of the dialing replica. */
   readonly name?: string
-  /** Who is to be there; null: whoever it is. Only a certificate tells. */
-  readonly who?: Who | null
+  /** The expected member, or null for any. It can be verified only with certificates. */
+  readonly who?: MemberName | null
 }
 
 /**
- * One attempt. `opened` gets a connection on which both sides have proved what they had to; `failed` is
- * called instead, once. The caller limits the time, and destroys the socket to give up.
+ * Makes one connection attempt. Calls either `opened`, once the connection is authenticated, or `failed`,
+ * exactly once. The caller enforces a timeout by destroying the socket.
  */
 export const dial = (
   o: DialOptions,
@@ -38,28 +38,28 @@ export const dial = (
     settled = true
     act()
   }
-  /** What is wrong with the other side's certificate: however the connection ends then, that is why. */
-  let verdict: DialFailure | null = null
-  const fail = (failure: DialFailure): void => once(() => failed(verdict ?? failure))
+  /** The error in the peer's certificate. It takes precedence over whatever ends the connection. */
+  let certificateFailure: DialFailure | null = null
+  const fail = (failure: DialFailure): void => once(() => failed(certificateFailure ?? failure))
   const socket = socketTo(o)
   socket.once(way.by === 'plain' ? 'connect' : 'secureConnect', () => {
     if (way.by === 'plain') return once(() => opened(socket, ''))
-    if (way.by === 'certificate') return judge(socket as TLSSocket)
+    if (way.by === 'certificate') return verifyPeer(socket as TLSSocket)
     const { identity } = way.by
-    if (provedKey(socket as TLSSocket)) return once(() => opened(socket, identity))
+    if (usedPsk(socket as TLSSocket)) return once(() => opened(socket, identity))
     socket.destroy()
     fail({ wrongKey: true, sentence: 'the other side did not prove the network key' })
   })
-  const judge = (there: TLSSocket): void => {
-    const sentence = certificateFault(there, o.who ?? null)
+  const verifyPeer = (tlsSocket: TLSSocket): void => {
+    const sentence = verifyPeerCertificate(tlsSocket, o.who ?? null)
     if (sentence === '') {
-      once(() => opened(there, rootOf(there)))
+      once(() => opened(tlsSocket, rootOf(tlsSocket)))
       return
     }
     const failure = { wrongKey: false, certificate: true, sentence }
-    verdict = failure
-    // The other side believes us, perhaps, and is told what is wrong with what it shows.
-    there.end(refusedFrame({ code: 'certificate', sentence }), () => fail(failure))
+    certificateFailure = failure
+    // The peer may trust this replica, so tell it why its certificate was rejected.
+    tlsSocket.end(refusedFrame({ code: 'certificate', sentence }), () => fail(failure))
   }
   socket.on('error', (error) => fail(failureOf(error, way)))
   socket.on('close', () => fail({ wrongKey: false, sentence: 'closed before it was greeted' }))
@@ -76,7 +76,7 @@ const socketTo = ({ way, security, lookup, name }: DialOptions): Socket => {
 
 export const codeOf = (error: Error): string => (error as NodeJS.ErrnoException).code ?? error.message
 
-const failureOf = (error: Error, { address, by }: Way): DialFailure => {
+const failureOf = (error: Error, { address, by }: DialRoute): DialFailure => {
   const at = addressText(address)
   if (by === 'certificate' && isWrongKey(error))
     return {
@@ -84,19 +84,22 @@ const failureOf = (error: Error, { address, by }: Way): DialFailure => {
       sentence: `${at} takes the network key, and no certificates`,
     }
   if (isWrongKey(error)) return { wrongKey: true, sentence: 'wrong network key' }
-  if (UNBELIEVED.test(codeOf(error)))
+  if (UNTRUSTED_CODES.test(codeOf(error)))
     return {
       wrongKey: false,
       certificate: true,
       sentence: `${at} takes certificates, and no network key: --replica-tls-cert, --replica-tls-key and --replica-tls-ca give this replica one`,
     }
-  return { wrongKey: false, sentence: sentenceOf(codeOf(error), address) }
+  return { wrongKey: false, sentence: describeDialError(codeOf(error), address) }
 }
 
-/** OpenSSL's words for a certificate where none is believed: whoever is there does not take the key. */
-const UNBELIEVED = /^(SELF_SIGNED|DEPTH_ZERO|UNABLE_TO|CERT_|INVALID_|HOSTNAME_)/
+/**
+ * OpenSSL's certificate verification errors. When dialing with the key, they mean that the peer requires
+ * certificates.
+ */
+const UNTRUSTED_CODES = /^(SELF_SIGNED|DEPTH_ZERO|UNABLE_TO|CERT_|INVALID_|HOSTNAME_)/
 
-const sentenceOf = (code: string, { host, port }: Address): string => {
+const describeDialError = (code: string, { host, port }: Address): string => {
   if (code === 'ENOTFOUND') return `no address for the name ${host}`
   if (code === 'ECONNREFUSED') return `nobody listens at ${addressText({ host, port })}`
   if (code === 'ERR_SSL_WRONG_VERSION_NUMBER' || code === 'ERR_SSL_PACKET_LENGTH_TOO_LONG')

@@ -1,4 +1,4 @@
-// Who is let in, who is not, and what both sides are told about it.
+// Tests connection admission on the replica port, and the errors reported on both sides.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -11,11 +11,11 @@ import { HELLO, PING, PONG, RAFT, REFUSED, WELCOME } from './frame.ts'
 import { encodeHello, type Hello } from './frame-body.ts'
 import { clientTls, pskOf, pskRing } from './psk.ts'
 import {
-  byHand,
   CLUSTER,
   KEY,
   message,
   OTHER_KEY,
+  rawConnection,
   ring,
   type TestMember,
   withMembers,
@@ -25,7 +25,7 @@ import { APPENDS, CONTROL } from './transport.ts'
 const dials = (a: TestMember, b: TestMember, change = {}): void =>
   a.transport.setPeers([{ ...b.peer, ...change }])
 
-test('a wrong network key is refused and named on both sides', () =>
+test('a wrong network key is rejected and reported on both sides', () =>
   withMembers(
     [{}, { security: ring(OTHER_KEY) }],
     async (a, b) => {
@@ -43,7 +43,7 @@ test('a wrong network key is refused and named on both sides', () =>
     true,
   ))
 
-test('while keys are changed members with the old, both or the new one still meet', async () => {
+test('during a key rotation, members connect if they share at least one key', async () => {
   const rings = [ring(KEY), ring(KEY, OTHER_KEY), ring(OTHER_KEY, KEY), ring(OTHER_KEY)]
   const meet = [
     [0, 1],
@@ -59,7 +59,7 @@ test('while keys are changed members with the old, both or the new one still mee
     })
 })
 
-test('a key that is put into the file counts from the next dial on', async () => {
+test('a changed key takes effect at the next dial', async () => {
   let keys = pskRing(OTHER_KEY)
   await withMembers(
     [{ security: { keys: () => keys }, random: () => 0.999 }, {}],
@@ -73,11 +73,11 @@ test('a key that is put into the file counts from the next dial on', async () =>
   )
 })
 
-test('a key that is taken away ends what was opened with it, and the one that stays opens it again', async () => {
+test('removing a key closes its connections, which reconnect with the remaining key', async () => {
   let mine = pskRing(`${OTHER_KEY}\n${KEY}`)
   let its = pskRing(`${KEY}\n${OTHER_KEY}`)
   await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a, b) => {
-    // Dialled with the old key; then it is replaced everywhere, and taken away.
+    // The connections use the old key, which is now replaced and removed everywhere.
     mine = pskRing(`${KEY}\n${OTHER_KEY}`)
     const before = a!.stateOf(2)!.connects
     its = pskRing(KEY)
@@ -88,7 +88,7 @@ test('a key that is taken away ends what was opened with it, and the one that st
   })
 })
 
-test('neither plain TCP nor TLS without the key gets in', () =>
+test('plain TCP and TLS without the key are rejected', () =>
   withMembers([{}], async (a) => {
     const { port } = a!.address
     const plain = connect(port, '127.0.0.1')
@@ -108,7 +108,7 @@ test('neither plain TCP nor TLS without the key gets in', () =>
     await new Promise<void>((resolve) => older.on('error', () => resolve()))
   }))
 
-test('another cluster, another member, a removed member: refused with a sentence that names what is wrong', async () => {
+test('a wrong cluster, a wrong member and a removed member are each rejected with a specific message', async () => {
   const other = 'f'.repeat(32)
   const self = { clusterId: CLUSTER, id: 1, name: 'r1', level: 1, incarnation: 1 }
   await withMembers(
@@ -116,10 +116,10 @@ test('another cluster, another member, a removed member: refused with a sentence
     async (a, b) => {
       dials(a!, b!)
       await a!.until(() => a!.stateOf(2)!.state === 'refused')
-      const sentence = `"r2" belongs to cluster ${CLUSTER}, not to ${other}`
-      assert.equal(a!.stateOf(2)!.detail, `refused: ${sentence}`)
-      assert.deepEqual(a!.events[0], `refused by 2: wrong cluster: ${sentence}`)
-      assert.equal(b!.events[0], `turned away: "r1" (member 1): ${sentence}`)
+      const reason = `"r2" belongs to cluster ${CLUSTER}, not to ${other}`
+      assert.equal(a!.stateOf(2)!.detail, `refused: ${reason}`)
+      assert.deepEqual(a!.events[0], `refused by 2: wrong cluster: ${reason}`)
+      assert.equal(b!.events[0], `turned away: "r1" (member 1): ${reason}`)
     },
     true,
   )
@@ -138,7 +138,7 @@ test('another cluster, another member, a removed member: refused with a sentence
   )
 })
 
-test('a member of no cluster lets nobody in until it is born, and does not warn of those afterwards', () =>
+test('a replica rejects all connections until it has bootstrapped, and does not warn about them', () =>
   withMembers(
     [{}, { self: { clusterId: '', id: 2, name: 'r2', level: 1, incarnation: 1 } }],
     async (a, b) => {
@@ -151,13 +151,13 @@ test('a member of no cluster lets nobody in until it is born, and does not warn 
     true,
   ))
 
-test('a caller that goes away before it has proved a key was not turned away: nobody is warned of it', () =>
+test('a client that disconnects during the handshake causes no warning', () =>
   withMembers(
     [{}, {}],
     async (a, b) => {
       const socket = connect(b!.address.port, '127.0.0.1')
       await new Promise((resolve) => socket.once('connect', resolve))
-      // Half of a record, so that the other side waits for the rest of it.
+      // Send part of a TLS record, so that the server waits for the rest.
       await new Promise((resolve) => socket.write(new Uint8Array([22, 3, 1, 2, 0, 1]), resolve))
       socket.resetAndDestroy()
       dials(a!, b!)
@@ -167,7 +167,7 @@ test('a caller that goes away before it has proved a key was not turned away: no
     true,
   ))
 
-test('a port where something else answers is named as such', () =>
+test('dialing a port that does not speak TLS reports an error', () =>
   withMembers(
     [{}, { security: 'plain' }],
     async (a, b) => {
@@ -191,15 +191,15 @@ const hello = (change: Partial<Hello> = {}): Uint8Array =>
     ...change,
   })
 
-test('noise, frames before the greeting and frames in another name end the connection that brought them', () =>
+test('a frame before the hello, a wrong sender or an oversized hello closes the connection', () =>
   withMembers(
     [{}, { security: 'plain' }],
     async (_a, b) => {
       const { port } = b!.address
-      const early = await byHand(port)
+      const early = await rawConnection(port)
       early.send(RAFT, 1, 2, message(MSG_APP, 1))
       assert.deepEqual([await early.next(), await early.next()], [`${REFUSED} malformed`, 'closed'])
-      const good = await byHand(port)
+      const good = await rawConnection(port)
       good.send(HELLO, 1, 2, hello())
       assert.equal(await good.next(), `${WELCOME}`)
       good.send(RAFT, 1, 2, message(MSG_APP, 2))
@@ -208,7 +208,7 @@ test('noise, frames before the greeting and frames in another name end the conne
       assert.equal(await good.next(), `${PONG}`)
       good.send(RAFT, 3, 2, message(MSG_APP, 3))
       assert.equal(await good.next(), 'closed')
-      const long = await byHand(port)
+      const long = await rawConnection(port)
       long.send(HELLO, 1, 2, new Uint8Array(70_000))
       assert.equal(await long.next(), 'closed')
       assert.deepEqual(b!.heard, ['1: raft 0 3/2'])
@@ -216,24 +216,24 @@ test('noise, frames before the greeting and frames in another name end the conne
     true,
   ))
 
-test('the newest connection of a member ends the older ones, which say nothing more', () =>
+test("a member's newest connection closes older ones, whose frames are ignored", () =>
   withMembers(
     [{}, { security: 'plain' }],
     async (_a, b) => {
       const { port } = b!.address
-      const old = await byHand(port)
+      const old = await rawConnection(port)
       old.send(HELLO, 1, 2, hello())
       assert.equal(await old.next(), `${WELCOME}`)
       for (const older of [{ dial: 4 }, { incarnation: 4, dial: 9 }, {}]) {
-        const late = await byHand(port)
+        const late = await rawConnection(port)
         late.send(HELLO, 1, 2, hello(older))
         late.send(RAFT, 1, 2, message(MSG_APP, 1))
         assert.equal(await late.next(), `${REFUSED} superseded`)
       }
-      const other = await byHand(port)
+      const other = await rawConnection(port)
       other.send(HELLO, 1, 2, hello({ channel: CONTROL }))
       assert.equal(await other.next(), `${WELCOME}`)
-      const restarted = await byHand(port)
+      const restarted = await rawConnection(port)
       restarted.send(HELLO, 1, 2, hello({ incarnation: 6, dial: 1 }))
       assert.equal(await restarted.next(), `${WELCOME}`)
       assert.equal(await old.next(), 'closed')
@@ -245,7 +245,7 @@ test('the newest connection of a member ends the older ones, which say nothing m
     true,
   ))
 
-test('a start of a member beside another is held while that one is asked, refused when it answers, let in when it is gone', () =>
+test('a second incarnation is held while the first is pinged, rejected if that responds, and admitted once it is gone', () =>
   withMembers(
     [{}, { security: 'plain' }],
     async (_a, b) => {
@@ -253,29 +253,29 @@ test('a start of a member beside another is held while that one is asked, refuse
       b!.admitted = (_hello, rival) =>
         rival === null ? null : { code: rival.alive ? 'doubled' : 'held', sentence: 'two' }
       const life = (nonce: string) => ({ nonce, incarnation: 5, began: 9, lastIndex: 3 })
-      const original = await byHand(port)
+      const original = await rawConnection(port)
       original.send(HELLO, 1, 2, hello({ life: life('aa') }))
       assert.equal(await original.next(), `${WELCOME}`)
-      const knocks = async (): Promise<string> => {
-        const copy = await byHand(port)
+      const connectCopy = async (): Promise<string> => {
+        const copy = await rawConnection(port)
         copy.send(HELLO, 1, 2, hello({ life: life('bb'), incarnation: 6 }))
         return copy.next()
       }
-      assert.equal(await knocks(), `${REFUSED} held`)
+      assert.equal(await connectCopy(), `${REFUSED} held`)
       assert.equal(await original.next(), `${PING}`)
       original.send(PONG, 1, 2)
       original.send(PING, 1, 2)
       assert.equal(await original.next(), `${PONG}`)
-      assert.equal(await knocks(), `${REFUSED} doubled`)
-      // What it said to one copy is no answer to another.
-      const another = await byHand(port)
+      assert.equal(await connectCopy(), `${REFUSED} doubled`)
+      // A pong counts only for the copy that triggered the ping.
+      const another = await rawConnection(port)
       another.send(HELLO, 1, 2, hello({ life: life('cc'), incarnation: 6 }))
       assert.equal(await another.next(), `${REFUSED} held`)
-      // The original's frames still count; once it is gone, the other comes in.
+      // The original's frames are still delivered. Once it disconnects, the copy is admitted.
       original.send(RAFT, 1, 2, message(MSG_APP, 2))
       await b!.until(() => b!.heard.length === 1)
       original.close()
-      for (let answer = ''; answer !== `${WELCOME}`; ) answer = await knocks()
+      for (let response = ''; response !== `${WELCOME}`; ) response = await connectCopy()
       assert.deepEqual(
         b!.events.filter((e) => e.startsWith('started')),
         ['started 1 5', 'started 1 6'],
@@ -284,7 +284,7 @@ test('a start of a member beside another is held while that one is asked, refuse
     true,
   ))
 
-test('a server that shows a certificate instead of the key is left', async () => {
+test('a server that presents a certificate instead of the key is not trusted', async () => {
   const pem = readFileSync(new URL('testdata/impostor.pem', import.meta.url))
   const impostor = createTlsServer({ key: pem, cert: pem }, () => assert.fail('it was believed'))
   await new Promise<void>((resolve) => impostor.listen(0, '127.0.0.1', resolve))
@@ -304,12 +304,12 @@ test('a server that shows a certificate instead of the key is left', async () =>
   }
 })
 
-test('a network without a key is not opened', () => {
+test('an empty key ring, or one with more than 8 keys, is rejected', () => {
   assert.throws(() => pskRing('\n \n'), /no network key/)
   assert.throws(() => pskRing('k\n'.repeat(9)), /8 are the most/)
 })
 
-test('what goes over the wire of a key says nothing of it, and differs with it', () => {
+test('a PSK identity is deterministic, differs per key and does not contain the key', () => {
   const [a, b, again] = [pskOf(KEY), pskOf(OTHER_KEY), pskOf(KEY)]
   assert.deepEqual(a, again)
   assert.notEqual(a.identity, b.identity)
@@ -318,7 +318,7 @@ test('what goes over the wire of a key says nothing of it, and differs with it',
   assert.deepEqual(pskRing(` ${KEY} \r\n\n${OTHER_KEY}\n`), [a, b])
 })
 
-test('waits between dials double up to a second, are never zero and vary', () => {
+test('dial backoff doubles up to one second, with jitter, and is never zero', () => {
   assert.deepEqual(
     [1, 2, 3, 4, 5, 6, 100].map((n) => backoffMs(n, false, 0)),
     [50, 100, 200, 400, 800, 1000, 1000],

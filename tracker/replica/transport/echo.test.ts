@@ -1,4 +1,4 @@
-// What an echo proves, and what must not pass for proof: a lease rests on it.
+// Tests which frames count as timestamp echoes. Lease safety depends on this.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,7 +7,7 @@ import { MSG_APP, MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, MSG_VOTE, messageInfo } fro
 import { Echoes, raftType, WireClock } from './echo.ts'
 import { BATCH, type Frame, KEEPALIVE, newFrame, RAFT } from './frame.ts'
 
-/** A raftpb.Message of this type and term, to 2 from 1; numbers below 128. */
+/** Encodes a raftpb.Message from member 1 to member 2. Type and term must be below 128. */
 const message = (type: number, term: number): Uint8Array => Uint8Array.of(8, type, 16, 2, 24, 1, 32, term)
 
 const frame = (change: Partial<Frame>): Frame => ({
@@ -18,7 +18,7 @@ const frame = (change: Partial<Frame>): Frame => ({
   ...change,
 })
 
-test('a follower echoes only what restarted its election timer', () => {
+test('a follower echoes only frames that reset its election timer', () => {
   const cases: [Partial<Frame>, boolean][] = [
     [{ body: message(MSG_APP, 5) }, true],
     [{ body: message(MSG_HEARTBEAT, 5) }, true],
@@ -26,7 +26,7 @@ test('a follower echoes only what restarted its election timer', () => {
     [{ body: message(MSG_HEARTBEAT_RESP, 5) }, false],
     [{ kind: KEEPALIVE }, false],
     [{ kind: BATCH, body: message(MSG_APP, 5) }, false],
-    // Sent in an older term, written into a frame of this one.
+    // A message from an older term in a frame of the current one.
     [{ body: message(MSG_APP, 4) }, false],
     [{ body: message(MSG_APP, 5), leads: false }, false],
     [{ body: message(MSG_APP, 5), term: 4 }, false],
@@ -40,7 +40,7 @@ test('a follower echoes only what restarted its election timer', () => {
   }
 })
 
-test('a leader takes any frame of its term as a sign of life, the newest counts', () => {
+test('a leader echoes the newest timestamp of any frame in its term', () => {
   const echoes = new Echoes()
   echoes.enter(5)
   echoes.stepped(frame({ kind: KEEPALIVE, leads: false, term: 5, sentUs: 20, echoMs: 3 }), true)
@@ -51,7 +51,7 @@ test('a leader takes any frame of its term as a sign of life, the newest counts'
   assert.equal(echoes.echoFor(2), -1)
 })
 
-test('another term or another life of the member ends what was heard', () => {
+test('a new term or a restart of the member clears its timestamps', () => {
   const echoes = new Echoes()
   echoes.enter(5)
   echoes.stepped(frame({ term: 5, sentUs: 20, echoMs: 3 }), true)
@@ -64,26 +64,26 @@ test('another term or another life of the member ends what was heard', () => {
   assert.deepEqual([echoes.echoFor(1), echoes.echoed.get(1)], [-1, undefined])
 })
 
-test('no echo is no time', () => {
+test('a frame without an echo records nothing', () => {
   const echoes = new Echoes()
   echoes.enter(1)
   echoes.stepped(frame({ term: 1, sentUs: 1 }), true)
   assert.equal(echoes.echoed.has(1), false)
 })
 
-test('the clock on the wire knows its own times and no others', () => {
+test('the wire clock accepts only timestamps from this process', () => {
   const clock = new WireClock(1000, 0.5)
   const us = clock.toWire(1234.5678)
   const back = clock.fromWire(us, 1300)
   assert.ok(back <= 1234.5678 && back > 1234.5667)
   assert.equal(clock.fromWire(us, 1234), Number.NEGATIVE_INFINITY, 'a time that has not come yet')
-  const earlierLife = new WireClock(1000, 0.4999)
-  assert.equal(clock.fromWire(earlierLife.toWire(1200), 1300), Number.NEGATIVE_INFINITY)
-  const otherLife = new WireClock(1000, 0.5001)
-  assert.equal(clock.fromWire(otherLife.toWire(1200), 1300), Number.NEGATIVE_INFINITY)
+  const earlierProcess = new WireClock(1000, 0.4999)
+  assert.equal(clock.fromWire(earlierProcess.toWire(1200), 1300), Number.NEGATIVE_INFINITY)
+  const otherProcess = new WireClock(1000, 0.5001)
+  assert.equal(clock.fromWire(otherProcess.toWire(1200), 1300), Number.NEGATIVE_INFINITY)
 })
 
-test("the core's own heartbeats and appends are known as such", async () => {
+test('heartbeats and appends encoded by the core are recognized', async () => {
   const core = await loadCore({ random: () => 0.5, now: () => 1 })
   const confState = { voters: [1, 2], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false }
   const open = (id: number): number =>

@@ -6,22 +6,24 @@
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { type Frame, RAFT } from './frame.ts'
 
-/** raftpb.MessageType of an encoded message; -1: it is none. The core writes the type first. */
+/**
+ * Returns the raftpb.MessageType of an encoded message, or -1 if it has none. The core writes the type first.
+ */
 export const raftType = (message: Uint8Array): number =>
   message.length >= 2 && message[0] === 0x08 && message[1]! < 0x80 ? message[1]! : -1
 
 export class Echoes {
   private current = 0
-  /** By member: its newest `sentUs` that counts. */
+  /** Each member's newest `sentUs` that may be echoed. */
   private readonly heard = new Map<number, number>()
-  /** By member: the newest of our own times that it has echoed in this term, milliseconds of our clock. */
+  /** The newest local time, in milliseconds, that each member has echoed in this term. */
   readonly echoed = new Map<number, number>()
 
   get term(): number {
     return this.current
   }
 
-  /** The core is in `term` now: what was said in another one counts no more. */
+  /** Sets the current term. A new term discards all timestamps. */
   enter(term: number): void {
     if (term === this.current) return
     this.current = term
@@ -30,9 +32,8 @@ export class Echoes {
   }
 
   /**
-   * A frame was stepped (a Raft message: given to the core first, then `enter`, then this). `leads`: we lead
-   * now. A leader takes any frame of its term as a sign of life; a follower only what a leader alone can
-   * send.
+   * Records a frame's timestamps. For a Raft message, first step it and call `enter`. `leads` is true if this
+   * member is the leader, which echoes any frame of its term. A follower echoes only appends and heartbeats.
    */
   stepped(frame: Frame, leads: boolean): void {
     if (frame.term !== this.current) return
@@ -42,12 +43,12 @@ export class Echoes {
     if (frame.sentUs > (this.heard.get(frame.from) ?? -1)) this.heard.set(frame.from, frame.sentUs)
   }
 
-  /** For the stamp of a frame to `member`: its time to echo, or -1. */
+  /** Returns the timestamp to echo in a frame to `member`, or -1 if there is none. */
   echoFor(member: number): number {
     return this.heard.get(member) ?? -1
   }
 
-  /** The member has started anew (its first connection since): its old times mean nothing to it. */
+  /** Discards the timestamps of a member that has restarted, because its clock has a new origin. */
   forget(member: number): void {
     this.heard.delete(member)
     this.echoed.delete(member)
@@ -57,11 +58,14 @@ export class Echoes {
 const restartsElectionTimer = (frame: Frame): boolean => {
   if (frame.kind !== RAFT || !frame.leads) return false
   const type = raftType(frame.body)
-  // The header's term is the sender's when it wrote the frame; the core looks at the message's own.
+  // The header has the sender's term when it wrote the frame, but the core uses the message's term.
   return (type === MSG_APP || type === MSG_HEARTBEAT) && raftTerm(frame.body) === frame.term
 }
 
-/** Field 4 of raftpb.Message. The core writes fields in order: type, to, from, term; all of them numbers. */
+/**
+ * Returns the term (field 4) of a raftpb.Message, or -1. The core writes the varints type, to, from and term
+ * in that order.
+ */
 const raftTerm = (message: Uint8Array): number => {
   let at = 0
   for (let field = 1; field <= 4; field++) {
@@ -78,29 +82,31 @@ const raftTerm = (message: Uint8Array): number => {
   return -1
 }
 
-/** Room of the clock on the wire, microseconds: 2^48 less what a process may run (4.4 years). */
+/**
+ * Range of the clock's random origin. It leaves 2^47 microseconds (4.4 years) of uptime in the 48-bit field.
+ */
 const BASE_RANGE_US = 2 ** 47
 
 /**
- * Our clock as it travels. It starts at a random point in each process, so that an echo of a time from before
- * a restart (even of the machine, whose clock then starts again) is known as none of ours.
+ * Converts between local time and wire timestamps. Each process picks a random origin, so that echoes from
+ * before a restart or reboot are recognized as invalid.
  */
 export class WireClock {
   private readonly startMs: number
   private readonly baseUs: number
 
-  /** `random`: 0 up to 1. */
+  /** `random` is in [0, 1). */
   constructor(nowMs: number, random: number) {
     this.startMs = nowMs
     this.baseUs = Math.floor(random * BASE_RANGE_US)
   }
 
-  /** Rounded down: a lease counted from it is shorter, never longer. */
+  /** Returns the wire timestamp in microseconds. Rounds down, so that leases only get shorter. */
   toWire(nowMs: number): number {
     return this.baseUs + Math.floor((nowMs - this.startMs) * 1000)
   }
 
-  /** An echo as milliseconds of our clock; -Infinity when it is not a time of this process. */
+  /** Converts an echo to local milliseconds. Returns -Infinity if this process cannot have sent it. */
   fromWire(us: number, nowMs: number): number {
     if (us < this.baseUs || us > this.toWire(nowMs)) return Number.NEGATIVE_INFINITY
     return this.startMs + (us - this.baseUs) / 1000

@@ -1,4 +1,4 @@
-// Faults on request do what they say and heal by themselves.
+// Tests injected network faults and their expiry.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,7 +9,7 @@ const cut = (m: TestMember, member: number, how: 'in' | 'out' | 'both', ms: numb
   assert.equal(m.transport.setFault(member, { cut: how, untilMs: performance.now() + ms }), true)
 }
 
-test('a cut network carries nothing in the directions that were cut, and heals', () =>
+test('a partition drops frames in the chosen directions and then heals', () =>
   withMembers([{}, {}], async (a, b) => {
     cut(a!, 2, 'out', 1e9)
     assert.equal(a!.stateOf(2)!.state, 'cut')
@@ -19,7 +19,7 @@ test('a cut network carries nothing in the directions that were cut, and heals',
     b!.transport.send(0, 1, message(MSG_APP, 2))
     await a!.until(() => a!.heard.length === 1)
     assert.deepEqual(b!.heard, [])
-    // A new fault takes the place of the old one; this one ends at once.
+    // A new fault replaces the old one. This one expires immediately.
     cut(a!, 2, 'both', 0)
     await b!.until(() => b!.events.includes('down 1 appends'))
     await a!.connected(2)
@@ -49,9 +49,9 @@ test('delayed frames keep their order, and none is lost when the delay ends', ()
     )
   }))
 
-test('lossy networks lose Raft messages, by the chance that was asked for, and no batches', () => {
+test('injected loss drops Raft messages at the given rate, but never batches', () => {
   let n = 0
-  // Every second draw is a loss.
+  // Every second random number causes a loss.
   return withMembers([{ random: () => (n++ % 2 === 0 ? 0.2 : 0.9) }, {}], async (a, b) => {
     n = 0
     a!.transport.setFault(2, { loss: 0.5, untilMs: performance.now() + 1e9 })

@@ -1,25 +1,27 @@
-// The bodies of frames that have a layout of their own. Little-endian; JSON where a frame is rare.
-// Refuses: by null, whatever is malformed; the connection that brought it is closed.
+// Encodes and decodes frame bodies. Frequent ones are little-endian binary and rare ones are JSON. The
+// decoders return null for malformed input.
 //
-// BATCH: u32 incarnation, u48 number, u16 0, then the section, which nobody here reads NOTICE: u32
-// incarnation, u48 number, u16 verdict STREAM_BEGIN: u32 stream, u32 0, f64 bytes of the whole as far as
-// known, then the head: what the stream is, opaque here STREAM_CHUNK: u32 stream, u32 number of the chunk,
-// then its bytes STREAM_END: u32 stream, u32 chunks in all STREAM_ACK: u32 stream, u8 what (0 go on, 1 all
-// there, 2 refused), 3 x 0, u32 chunk to go on with, then why it was refused
+//   BATCH         u32 incarnation, u48 number, u16 0, opaque section
+//   NOTICE        u32 incarnation, u48 number, u16 verdict
+//   STREAM_BEGIN  u32 stream, u32 0, f64 estimated total bytes, opaque head
+//   STREAM_CHUNK  u32 stream, u32 chunk number, bytes
+//   STREAM_END    u32 stream, u32 number of chunks
+//   STREAM_ACK    u32 stream, u8 status (0 continue, 1 complete, 2 rejected), 3 zero bytes,
+//                 u32 next chunk, rejection reason
 
 import { get48, HEADER_BYTES, newFrame, put48, REFUSED, writeHeader } from './frame.ts'
 
 const BATCH_HEAD_BYTES = 12
 const NOTICE_BYTES = 12
 
-/** The leader appended neither this batch nor anything after it. */
+/** The leader appended neither this batch nor any later one. */
 export const NOTICE_REFUSED = 1
-/** The leader appended it: what becomes of it is told by the log. */
+/** The leader appended the batch. The log decides its outcome. */
 export const NOTICE_TAKEN = 2
 
 export type BatchName = { readonly incarnation: number; readonly number: number }
 
-/** Head of a BATCH (last 16 bits 0) or all of a NOTICE (last 16 bits its verdict). */
+/** Encodes the head of a BATCH (`verdict` 0) or a whole NOTICE. */
 export const encodeBatchHead = (incarnation: number, number: number, verdict = 0): Uint8Array => {
   const bytes = new Uint8Array(BATCH_HEAD_BYTES)
   const view = new DataView(bytes.buffer)
@@ -36,7 +38,7 @@ const batchName = (body: Uint8Array): { name: BatchName; last: number } | null =
   return { name, last: view.getUint16(10, true) }
 }
 
-/** `section` is a view of the body. */
+/** Decodes a BATCH body. `section` is a view of it. */
 export const decodeBatch = (body: Uint8Array): (BatchName & { readonly section: Uint8Array }) | null => {
   const head = batchName(body)
   if (head === null || head.last !== 0) return null
@@ -51,11 +53,11 @@ export const decodeNotice = (
   return { ...head.name, verdict: head.last }
 }
 
-export const STREAM_GO_ON = 0
-export const STREAM_ALL_THERE = 1
+export const STREAM_CONTINUE = 0
+export const STREAM_COMPLETE = 1
 export const STREAM_REFUSED = 2
 
-/** Most bytes of a stream's head. */
+/** Maximum size of a stream's head. */
 export const MAX_STREAM_HEAD_BYTES = 60 * 1024
 
 export const encodeStreamBegin = (stream: number, totalBytes: number): Uint8Array => {
@@ -76,7 +78,9 @@ export const decodeStreamBegin = (
   return { stream: view.getUint32(0, true), totalBytes, head: body.subarray(16) }
 }
 
-/** Head of a STREAM_CHUNK (`number`: of the chunk) or all of a STREAM_END (`number`: of chunks). */
+/**
+ * Encodes the head of a STREAM_CHUNK (`number` is the chunk's) or a whole STREAM_END (`number` is the count).
+ */
 export const encodeStreamPart = (stream: number, number: number): Uint8Array => {
   const bytes = new Uint8Array(8)
   const view = new DataView(bytes.buffer)
@@ -96,7 +100,7 @@ export const decodeStreamPart = (
 export type StreamAck = { stream: number; what: number; chunk: number; sentence: string }
 
 export const encodeStreamAck = (ack: StreamAck): Uint8Array => {
-  const text = new TextEncoder().encode(ack.sentence.slice(0, MAX_SENTENCE))
+  const text = new TextEncoder().encode(ack.sentence.slice(0, MAX_MESSAGE_LENGTH))
   const bytes = new Uint8Array(12 + text.length)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, ack.stream, true)
@@ -115,20 +119,20 @@ export const decodeStreamAck = (body: Uint8Array): StreamAck | null => {
   return { stream: view.getUint32(0, true), what, chunk: view.getUint32(8, true), sentence }
 }
 
-/** What one start of a replica says of itself (membership/lives.ts). */
-export type Life = {
-  /** Random: no two starts have the same, whatever folders they have. */
+/** Describes one incarnation of a replica (see membership/lives.ts). */
+export type IncarnationInfo = {
+  /** A random value that is unique to this start, even among copies of a data directory. */
   readonly nonce: string
-  /** Starts from this folder so far. */
+  /** Number of starts from this data directory. */
   readonly incarnation: number
-  /** Batches that the log held when this life opened it: they only rise unless the folder is set back. */
+  /** The log's batch counter at startup. It decreases only if the directory is rolled back. */
   readonly began: number
-  /** Last entry of the log then. */
+  /** The log's last index at startup. */
   readonly lastIndex: number
 }
 
-/** What a greeting says of a life; null: nothing, or nothing whole. */
-const lifeOf = (value: unknown): Life | null => {
+/** Parses the incarnation in a hello. Returns null if it is absent or malformed. */
+const parseIncarnationInfo = (value: unknown): IncarnationInfo | null => {
   const { nonce, incarnation, began, lastIndex } = (value ?? {}) as Record<string, unknown>
   if (!isCount(incarnation) || !isCount(began) || !isCount(lastIndex)) return null
   if (typeof nonce !== 'string' || nonce === '' || nonce.length > 64) return null
@@ -137,27 +141,27 @@ const lifeOf = (value: unknown): Life | null => {
 
 export const isCount = (n: unknown): n is number => Number.isSafeInteger(n) && (n as number) >= 0
 
-/** First frame of a connection: who dials whom, and what for. */
+/** The first frame of a connection, which identifies both members and the channel. */
 export type Hello = {
-  /** Of the cluster, whole: 32 hexadecimal digits. */
+  /** The full cluster ID: 32 hexadecimal digits. */
   readonly clusterId: string
   readonly from: number
   readonly to: number
   readonly name: string
-  /** Where it can be dialled, `host:port`: for a member that has not heard of it yet. */
+  /** The sender's advertised `host:port`, for receivers that do not know it yet. */
   readonly address?: string
-  /** Its port for certificates alone (security.ts); absent: it has none. */
+  /** The sender's certificate-only port (see security.ts), if it has one. */
   readonly tlsPort?: number
   readonly channel: number
   readonly level: number
   /**
-   * Starts of the dialling replica, and its dials of this channel since: the newest connection is the one
-   * that counts.
+   * The sender's incarnation. With `dial`, its count of dials on this channel, it identifies the newest
+   * connection.
    */
   readonly incarnation: number
   readonly dial: number
-  /** Absent: version 0.1.0, which does not tell. */
-  readonly life?: Life
+  /** The sender's incarnation details. Absent from version 0.1.0. */
+  readonly life?: IncarnationInfo
 }
 
 export const encodeHello = (hello: Hello): Uint8Array => json(hello)
@@ -169,20 +173,20 @@ export const decodeHello = (body: Uint8Array): Hello | null => {
   if (h.tlsPort !== undefined && !(isCount(h.tlsPort) && h.tlsPort < 65_536)) return null
   for (const key of ['from', 'to', 'channel', 'level', 'incarnation', 'dial'])
     if (!isCount(h[key])) return null
-  const { life: told, ...hello } = h
-  const life = lifeOf(told)
+  const { life: raw, ...hello } = h
+  const life = parseIncarnationInfo(raw)
   return (life === null ? hello : { ...hello, life }) as unknown as Hello
 }
 
-/** Why a connection is not wanted. `code` is for programs, the sentence for people. */
-export type Refusal = {
-  readonly code: RefusalCode
+/** The reason for rejecting a connection: a machine-readable `code` and a human-readable message. */
+export type Rejection = {
+  readonly code: RejectionCode
   readonly sentence: string
-  /** Of a life: the leader says so, and it is not to come back. */
+  /** True if the incarnation is rejected permanently and must not retry. */
   readonly final?: boolean
 }
-export type RefusalCode = (typeof REFUSALS)[number]
-const REFUSALS = [
+export type RejectionCode = (typeof REJECTION_CODES)[number]
+const REJECTION_CODES = [
   'wrong cluster',
   'wrong member',
   'removed member',
@@ -199,14 +203,14 @@ const REFUSALS = [
   'certificate',
 ] as const
 
-const MAX_SENTENCE = 1000
+const MAX_MESSAGE_LENGTH = 1000
 
-export const encodeRefusal = (refusal: Refusal): Uint8Array =>
-  json({ ...refusal, sentence: refusal.sentence.slice(0, MAX_SENTENCE) })
+export const encodeRejection = (rejection: Rejection): Uint8Array =>
+  json({ ...rejection, sentence: rejection.sentence.slice(0, MAX_MESSAGE_LENGTH) })
 
-/** A whole frame, for whoever is turned away before it is known who it is. */
-export const refusedFrame = (refusal: Refusal): Uint8Array => {
-  const body = encodeRefusal(refusal)
+/** Encodes a complete REFUSED frame, for a peer that is rejected before it has identified itself. */
+export const refusedFrame = (rejection: Rejection): Uint8Array => {
+  const body = encodeRejection(rejection)
   const bytes = new Uint8Array(HEADER_BYTES + body.length)
   const head = { ...newFrame(), kind: REFUSED }
   writeHeader(new DataView(bytes.buffer), 0, head, head, body.length)
@@ -214,10 +218,10 @@ export const refusedFrame = (refusal: Refusal): Uint8Array => {
   return bytes
 }
 
-export const decodeRefusal = (body: Uint8Array): Refusal | null => {
+export const decodeRejection = (body: Uint8Array): Rejection | null => {
   const r = parse(body)
   if (r === null || typeof r.sentence !== 'string' || typeof r.code !== 'string') return null
-  const code = REFUSALS.find((c) => c === r.code) ?? 'malformed'
+  const code = REJECTION_CODES.find((c) => c === r.code) ?? 'malformed'
   return { code, sentence: r.sentence, ...(r.final === true ? { final: true } : {}) }
 }
 

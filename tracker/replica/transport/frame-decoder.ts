@@ -1,29 +1,29 @@
-// Frames out of a stream of bytes that arrives in any pieces. What lies whole in a piece is read in place;
-// only what is torn over several is copied together. Refuses: to go on after a fault, because nobody knows
-// where the next frame begins.
+// Incremental frame decoder for a byte stream. A frame contained in one input buffer is read in place, and
+// only frames that span buffers are copied. Decoding stops at the first error, because the next frame
+// boundary is then unknown.
 
-import { checkHeader, type Frame, type FrameFault, HEADER_BYTES, newFrame, readHeader } from './frame.ts'
+import { checkHeader, type Frame, type FrameError, HEADER_BYTES, newFrame, readHeader } from './frame.ts'
 
-/** A buffer for torn frames above this is given back after use, bytes. */
+/** A reassembly buffer larger than this is released after use. */
 const KEEP_BYTES = 1024 * 1024
-const FIRST_BYTES = 4096
-/** A full record of TLS (RFC 8446, section 5.1): what is long comes in pieces of this size. */
+const INITIAL_BYTES = 4096
+/** Size of a full TLS record (RFC 8446, section 5.1). Large frames arrive in pieces of this size. */
 const RECORD_BYTES = 16 * 1024
-const NOTHING = new Uint8Array(0)
+const EMPTY = new Uint8Array(0)
 
 export class FrameDecoder {
-  /** Longest body taken from now on, bytes; a stranger's is shorter than a member's. */
+  /** Maximum body size. It is raised once the connection's hello is accepted. */
   maxBodyBytes: number
-  /** Why nothing more is decoded. */
-  fault: FrameFault | null = null
+  /** The error that stopped decoding, or null. */
+  fault: FrameError | null = null
   private readonly frame = newFrame()
-  private piece: Uint8Array = NOTHING
+  private piece: Uint8Array = EMPTY
   private view = new DataView(this.piece.buffer)
   private at = 0
-  /** A frame was read in place: somebody may have a view of the piece. */
+  /** True if a frame was read in place, so that a view of the current piece may exist. */
   private lent = false
-  /** The torn frame: `held` of `need` bytes are there. */
-  private hold = new Uint8Array(FIRST_BYTES)
+  /** Reassembly buffer. It holds `held` of the `need` bytes that are required. */
+  private hold = new Uint8Array(INITIAL_BYTES)
   private held = 0
   private need = HEADER_BYTES
 
@@ -31,7 +31,7 @@ export class FrameDecoder {
     this.maxBodyBytes = maxBodyBytes
   }
 
-  /** The next piece. The last one must have been read to its end: `next` gave null. */
+  /** Supplies the next piece. `next` must have returned null for the previous one. */
   push(piece: Uint8Array): void {
     if (this.fault !== null) return
     if (this.at < this.piece.length) throw new Error('the piece before is not read to its end')
@@ -42,27 +42,28 @@ export class FrameDecoder {
   }
 
   /**
-   * For who owns the pieces: frees the last one at once, if it is long, has a buffer of its own and was all
-   * copied. Left to the garbage collector, the pieces of a state transfer cost more than decrypting them.
+   * Frees the last piece immediately if it is large, owns its buffer and was fully copied. Only the owner of
+   * the pieces may call this. Garbage-collecting the pieces of a snapshot transfer costs more than decrypting
+   * them.
    */
   free(): void {
     const { buffer, length } = this.piece
     if (this.lent || this.at < length || length < RECORD_BYTES || length < buffer.byteLength) return
-    this.push(NOTHING)
+    this.push(EMPTY)
     if (buffer instanceof ArrayBuffer) buffer.transfer(0)
   }
 
   /**
-   * The next whole frame, always the same object, its body a view: valid until the next call. null: `push`
-   * more.
+   * Returns the next complete frame, or null if more input is needed. The frame object is reused, and its
+   * body is a view that is valid until the next call.
    */
   next(): Frame | null {
     if (this.fault !== null) return null
-    if (this.held > 0) return this.torn()
+    if (this.held > 0) return this.reassemble()
     const left = this.piece.length - this.at
     if (left >= HEADER_BYTES) {
       const body = checkHeader(this.view, this.at, this.maxBodyBytes)
-      if (typeof body !== 'number') return this.refuse(body)
+      if (typeof body !== 'number') return this.fail(body)
       if (left >= HEADER_BYTES + body) {
         const from = this.at
         this.at += HEADER_BYTES + body
@@ -70,10 +71,10 @@ export class FrameDecoder {
         return this.read(this.piece, this.view, from, body)
       }
     }
-    return left > 0 ? this.torn() : null
+    return left > 0 ? this.reassemble() : null
   }
 
-  private torn(): Frame | null {
+  private reassemble(): Frame | null {
     if (this.held === 0) this.need = HEADER_BYTES
     for (;;) {
       const n = Math.min(this.need - this.held, this.piece.length - this.at)
@@ -83,11 +84,11 @@ export class FrameDecoder {
       if (this.held < this.need) return null
       const view = new DataView(this.hold.buffer)
       const body = checkHeader(view, 0, this.maxBodyBytes)
-      if (typeof body !== 'number') return this.refuse(body)
+      if (typeof body !== 'number') return this.fail(body)
       if (this.held === HEADER_BYTES + body) {
         const whole = this.hold
         this.held = 0
-        if (whole.length > KEEP_BYTES) this.hold = new Uint8Array(FIRST_BYTES)
+        if (whole.length > KEEP_BYTES) this.hold = new Uint8Array(INITIAL_BYTES)
         return this.read(whole, view, 0, body)
       }
       this.need = HEADER_BYTES + body
@@ -105,9 +106,9 @@ export class FrameDecoder {
     return this.frame
   }
 
-  private refuse(fault: FrameFault): null {
+  private fail(fault: FrameError): null {
     this.fault = fault
-    this.piece = NOTHING
+    this.piece = EMPTY
     this.at = 0
     return null
   }

@@ -1,4 +1,4 @@
-// Frames survive any cutting of the stream they travel in, and whatever else arrives is refused without harm.
+// Tests that frames round-trip however the stream is split, and that invalid input is rejected safely.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -20,13 +20,13 @@ import {
   decodeBatch,
   decodeHello,
   decodeNotice,
-  decodeRefusal,
+  decodeRejection,
   decodeStreamAck,
   decodeStreamBegin,
   decodeStreamPart,
   encodeBatchHead,
   encodeHello,
-  encodeRefusal,
+  encodeRejection,
   encodeStreamAck,
   encodeStreamBegin,
   encodeStreamPart,
@@ -56,7 +56,7 @@ const stamp: fc.Arbitrary<Stamp> = fc.record({
   notReady: fc.boolean(),
   leaseAgeMs: fc.oneof(
     fc.constant(Number.POSITIVE_INFINITY),
-    // Eighths of a millisecond: whole microseconds and exact in binary.
+    // Multiples of 1/8 ms are whole microseconds and exact in binary.
     fc.integer({ min: 0, max: 2 ** 25 }).map((n) => n / 8),
   ),
   commit: number48,
@@ -83,7 +83,7 @@ const decodeAll = (decoder: FrameDecoder, pieces: Iterable<Uint8Array>): Frame[]
   return out
 }
 
-/** Cuts where `cuts` say, each a share of what is left. */
+/** Splits `bytes` at each fraction in `cuts`, taken of the remaining length. */
 const cut = (bytes: Buffer, cuts: readonly number[]): Buffer[] => {
   const out: Buffer[] = []
   let at = 0
@@ -98,7 +98,7 @@ const cut = (bytes: Buffer, cuts: readonly number[]): Buffer[] => {
 
 const share = fc.double({ min: 0, max: 1, noNaN: true })
 
-test('frames come out as they went in, however the stream is cut', () => {
+test('frames round-trip however the stream is split', () => {
   fc.assert(
     fc.property(
       fc.array(sample, { maxLength: 8 }),
@@ -122,7 +122,7 @@ test('frames come out as they went in, however the stream is cut', () => {
   )
 })
 
-test('a long piece is freed once it is copied, and never under a frame or a neighbour', () => {
+test('a large piece is freed once copied, but not if a frame or another piece shares its buffer', () => {
   const RECORD = 16 * 1024
   const [one] = fc.sample(sample, { seed: 1, numRuns: 1 })
   const frameOf = (bytes: number) => encode({ ...one!, body: new Uint8Array(bytes - HEADER_BYTES).fill(7) })
@@ -148,7 +148,7 @@ test('a long piece is freed once it is copied, and never under a frame or a neig
   )
 })
 
-test('the layout of a header is the documented one', () => {
+test('the header has the documented layout', () => {
   const bytes = encode({
     head: {
       kind: BATCH,
@@ -170,7 +170,7 @@ test('the layout of a header is the documented one', () => {
   )
 })
 
-test('a frame that is too long, of an unknown kind or no frame at all ends the decoding', () => {
+test('an oversized, unknown or malformed frame stops decoding', () => {
   const good = encode({ head: sampleHead(RAFT), stamp: noStamp(), body: new Uint8Array(10) })
   const faults: [string, (b: Buffer) => void][] = [
     ['too long', (b) => b.writeUInt32LE(11, 0)],
@@ -180,10 +180,10 @@ test('a frame that is too long, of an unknown kind or no frame at all ends the d
     ['not a frame', (b) => b.write('GET / HTTP/1.1')],
     ['bad member', (b) => b.writeUInt32LE(2 ** 20, 20)],
   ]
-  for (const [fault, spoil] of faults)
+  for (const [fault, corrupt] of faults)
     for (const torn of [false, true]) {
       const bad = Buffer.from(good)
-      spoil(bad)
+      corrupt(bad)
       const decoder = new FrameDecoder(10)
       const pieces = torn ? [good, bad.subarray(0, 30), bad.subarray(30)] : [Buffer.concat([good, bad, good])]
       assert.equal(decodeAll(decoder, pieces).length, 1)
@@ -192,7 +192,7 @@ test('a frame that is too long, of an unknown kind or no frame at all ends the d
     }
 })
 
-test('whatever arrives, decoding neither throws nor reads past the end', () => {
+test('arbitrary input never makes a decoder throw or exceed the size limit', () => {
   fc.assert(
     fc.property(
       fc.array(sample, { maxLength: 3 }),
@@ -214,7 +214,7 @@ test('whatever arrives, decoding neither throws nor reads past the end', () => {
           ])
             decode(f.body)
           decodeHello(f.body)
-          decodeRefusal(f.body)
+          decodeRejection(f.body)
         }
       },
     ),
@@ -222,7 +222,7 @@ test('whatever arrives, decoding neither throws nor reads past the end', () => {
   )
 })
 
-test('what has no place in a header is a bug of the caller', () => {
+test('writeHeader throws RangeError for out-of-range values', () => {
   const view = new DataView(new ArrayBuffer(HEADER_BYTES))
   const write = (head: Partial<Head>, stamp: Partial<Stamp>, body = 0): void =>
     writeHeader(view, 0, { ...sampleHead(RAFT), ...head }, { ...noStamp(), ...stamp }, body)
@@ -238,7 +238,7 @@ test('what has no place in a header is a bug of the caller', () => {
   assert.equal(checkHeader(view, 0, MAX_FRAME_BYTES), MAX_FRAME_BYTES - HEADER_BYTES)
 })
 
-test('bodies come out as they went in', () => {
+test('frame bodies round-trip', () => {
   fc.assert(
     fc.property(word, number48, fc.uint8Array(), fc.string(), (a, n, bytes, text) => {
       const batch = decodeBatch(Buffer.concat([encodeBatchHead(a, n), bytes]))!
@@ -255,13 +255,13 @@ test('bodies come out as they went in', () => {
       const ack = { stream: a, what: 2, chunk: 7, sentence }
       assert.deepEqual(decodeStreamAck(encodeStreamAck(ack)), ack)
       const refusal = { code: 'wrong cluster', sentence } as const
-      assert.deepEqual(decodeRefusal(encodeRefusal(refusal)), refusal)
+      assert.deepEqual(decodeRejection(encodeRejection(refusal)), refusal)
     }),
     { numRuns: RUNS },
   )
 })
 
-test('a hello with a field missing or out of range is none', () => {
+test('a hello with a missing or out-of-range field decodes to null', () => {
   const hello: Hello = {
     clusterId: 'a'.repeat(32),
     from: 1,

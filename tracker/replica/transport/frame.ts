@@ -1,56 +1,60 @@
-// Frames between replicas: 64 bytes of header, then a body. Here are the layout, the encoder and the rules;
-// the decoder is in frame-decoder.ts, the bodies of each kind in frame-body.ts. Refuses: to know sockets,
-// clocks and Raft. Whether a frame is for us is the connection's question.
+// The frame format between replicas: a 64-byte header followed by a body. This module encodes and validates
+// headers. See frame-decoder.ts for stream decoding and frame-body.ts for the bodies.
 //
-// Header, little-endian, offsets in bytes:
-//   0  u32  bytes of the body
-//   4  u8   kind
-//   5  u8   behaviour level that the sender supports
-//   6  u8   flags: 1 the sender leads (lease age and commit count), 2 not ready (its disk takes nothing: the error vote),
-//           4 an echo is there
-//   7  u8   format, 1
-//   8  u64  first 64 bits of the cluster ID, as written; 0: no cluster yet
-//   16 u64  member ID of the sender (52 bits)
-//   24 u64  member ID of the addressee
-//   32 u32  group
-//   36 u32  age of the leader's lease when this was written, microseconds, rounded up; 2^32 - 1: no lease
-//   40 u48  term of the sender
-//   46 u48  the leader's commit index
-//   52 u48  time of the sender's own clock, microseconds: means nothing to anybody else, who only echoes it
-//   58 u48  the newest such time that the sender has stepped from the addressee in this term
+// Header, little-endian, with byte offsets:
+//
+//   0   u32  body length
+//   4   u8   kind
+//   5   u8   highest cluster version that the sender supports
+//   6   u8   flags: 1 sender is the leader (lease age and commit index are valid),
+//            2 not ready (its disk writes fail), 4 echo is present
+//   7   u8   format version, 1
+//   8   u64  first 64 bits of the cluster ID, big-endian; 0 if there is no cluster yet
+//   16  u64  sender's member ID (52 bits)
+//   24  u64  recipient's member ID
+//   32  u32  Raft group
+//   36  u32  age of the leader's lease in microseconds, rounded up; 2^32 - 1 if it has none
+//   40  u48  sender's term
+//   46  u48  leader's commit index
+//   52  u48  sender's timestamp in microseconds; opaque to the recipient, which only echoes it
+//   58  u48  echo: the recipient's newest timestamp that the sender has processed in this term
 
 export const HEADER_BYTES = 64
-/** Longest frame, header included. */
+/** Maximum size of a frame, including the header. */
 export const MAX_FRAME_BYTES = 16 * 1024 * 1024
 export const FORMAT = 1
 
-/** raftpb.Message as the core wrote it. */
+/** An encoded raftpb.Message. */
 export const RAFT = 1
-/** A numbered batch on its way to the leader of the header's term. */
+/** A numbered batch for the leader of the header's term. */
 export const BATCH = 2
-/** What the leader of the header's term did with a batch. */
+/** The leader's verdict on a batch. */
 export const NOTICE = 3
-/** Time, lease and commit between heartbeats; now and then a body in which a member tells of itself. */
+/**
+ * Carries timestamps, lease and commit index between heartbeats. The optional body is a member status report.
+ */
 export const KEEPALIVE = 4
 export const STREAM_BEGIN = 5
 export const STREAM_CHUNK = 6
 export const STREAM_END = 7
-/** Receiver of a stream: from where to go on, refused, or all there. */
+/** The stream receiver's response: resume position, rejection or completion. */
 export const STREAM_ACK = 8
-/** First frame of a connection, and its answers. */
+/** The first frame of a connection. The response is WELCOME or REFUSED. */
 export const HELLO = 9
 export const WELCOME = 10
 export const REFUSED = 11
-/** Is the other side alive? Each PING is answered on its own connection. */
+/** Liveness check. The PONG is sent on the same connection. */
 export const PING = 12
 export const PONG = 13
-/** One question of somebody who is no member, and its answer. */
+/** A one-shot query from a non-member. The response is ANSWER. */
 export const QUESTION = 14
 export const ANSWER = 15
-/** Something of a front end for that of another member. Versions below RELAYS_FROM do not know it. */
+/**
+ * A message from one member's front end to another's. Cluster versions below RELAYS_FROM do not support it.
+ */
 export const RELAY = 16
 const LAST_KIND = RELAY
-/** The level that a member must support to be sent one. */
+/** The cluster version that a member must support to be sent RELAY frames. */
 export const RELAYS_FROM = 3
 
 const LEADS = 1
@@ -61,36 +65,33 @@ const NO_LEASE = 2 ** 32 - 1
 const TWO_32 = 2 ** 32
 const TWO_48 = 2 ** 48
 
-/** What a member says of itself in every frame, as of the moment it is written. */
+/** The sender's Raft and lease state, which every frame carries as of the time it is written. */
 export type Stamp = {
   term: number
   leads: boolean
-  /** Its disk takes nothing: a majority of these makes the leader refuse changes. */
+  /** True if the sender's disk writes fail. If a majority reports this, the leader rejects changes. */
   notReady: boolean
-  /**
-   * How long ago the leader's lease was last confirmed, milliseconds; Infinity: it has none. Only if it
-   * leads.
-   */
+  /** Time since the leader's lease was last confirmed, or Infinity if it has none. Valid only if `leads`. */
   leaseAgeMs: number
-  /** True commit index. Only if it leads. */
+  /** The leader's commit index, not capped at the recipient's match index. Valid only if `leads`. */
   commit: number
-  /** `sentUs` of the newest frame stepped from the addressee in this term, as it came; -1: none. */
+  /** `sentUs` of the newest frame processed from the recipient in this term, or -1 if there is none. */
   echoUs: number
 }
 
-/** A decoded frame. Reused: everything is valid only until the next one is read. */
+/** A decoded frame. The object is reused, so it is valid only until the next frame is read. */
 export type Frame = Stamp & {
   kind: number
   level: number
-  /** 64 bits of the cluster ID in two halves. */
+  /** High half of the cluster ID's first 64 bits. */
   clusterHigh: number
   clusterLow: number
   from: number
   to: number
   group: number
-  /** Opaque time of the sender. */
+  /** The sender's opaque timestamp. */
   sentUs: number
-  /** The echo in milliseconds of our own clock (-Infinity: none); filled in by the transport. */
+  /** The echo in local milliseconds, or -Infinity if there is none. Set by the transport. */
   echoMs: number
   body: Uint8Array
 }
@@ -118,13 +119,13 @@ export const newFrame = (): Frame => ({
   body: new Uint8Array(0),
 })
 
-/** What a header says besides the stamp. */
+/** The header fields that are not part of the Stamp. */
 export type Head = Pick<
   Frame,
   'kind' | 'level' | 'clusterHigh' | 'clusterLow' | 'from' | 'to' | 'group' | 'sentUs'
 >
 
-/** Both halves of the 64 bits of a cluster ID (32 hexadecimal digits) that travel; zeros for none. */
+/** Returns the first 64 bits of a cluster ID (32 hexadecimal digits) as two halves, or zeros for ''. */
 export const clusterDigest = (clusterId: string): { high: number; low: number } => {
   if (clusterId === '') return { high: 0, low: 0 }
   if (!/^[0-9a-f]{32}$/.test(clusterId)) throw new RangeError(`"${clusterId}" is no cluster ID`)
@@ -134,7 +135,7 @@ export const clusterDigest = (clusterId: string): { high: number; low: number } 
   }
 }
 
-/** Writes a header at `at`. Throws RangeError for what has no place in it: that is a bug of the caller. */
+/** Writes a header at `at`. Throws RangeError if a value does not fit, which is a bug in the caller. */
 export const writeHeader = (
   view: DataView,
   at: number,
@@ -164,13 +165,13 @@ export const writeHeader = (
 }
 
 /**
- * Why a header cannot be one of ours. The connection is of no use afterwards: nobody knows where the next one
- * begins.
+ * The reason why a header is invalid. The connection must then be closed, because the next frame boundary is
+ * unknown.
  */
-export type FrameFault = 'not a frame' | 'unknown kind' | 'unknown flags' | 'too long' | 'bad member'
+export type FrameError = 'not a frame' | 'unknown kind' | 'unknown flags' | 'too long' | 'bad member'
 
-/** Bytes of the body of the header at `at`, or why it is none. */
-export const checkHeader = (view: DataView, at: number, maxBodyBytes: number): number | FrameFault => {
+/** Validates the header at `at`. Returns the body length, or the reason why it is invalid. */
+export const checkHeader = (view: DataView, at: number, maxBodyBytes: number): number | FrameError => {
   if (view.getUint8(at + 7) !== FORMAT) return 'not a frame'
   const kind = view.getUint8(at + 4)
   if (kind === 0 || kind > LAST_KIND) return 'unknown kind'
@@ -181,7 +182,7 @@ export const checkHeader = (view: DataView, at: number, maxBodyBytes: number): n
   return bytes > maxBodyBytes ? 'too long' : bytes
 }
 
-/** Reads a header that `checkHeader` has passed. */
+/** Reads a header that `checkHeader` has accepted. */
 export const readHeader = (view: DataView, at: number, out: Frame): void => {
   const flags = view.getUint8(at + 6)
   const lease = view.getUint32(at + 36, true)
@@ -211,7 +212,7 @@ const putId = (view: DataView, at: number, id: number): void => {
 const getId = (view: DataView, at: number): number =>
   view.getUint32(at, true) + view.getUint32(at + 4, true) * TWO_32
 
-/** 48 bits: 2^48 microseconds are 8.9 years, and no log has 2^48 entries. */
+/** Writes a 48-bit integer, which is enough for 8.9 years of microseconds and for any log index. */
 export const put48 = (view: DataView, at: number, n: number): void => {
   if (!(n >= 0 && n < TWO_48)) throw new RangeError(`${n} does not fit 48 bits`)
   view.setUint32(at, n >>> 0, true)

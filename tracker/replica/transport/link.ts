@@ -1,100 +1,100 @@
-// The way to one member on one channel: dials, greets, keeps alive, dials again. Each side sends on what it
-// dialled and only answers on what was dialled to it, so no two connections ever compete for one job, a way
-// that is cut in one direction only is seen as such, and the newest dial always wins. A member that has just
-// dialled us from somewhere is tried there first: its name may go on leading to where it was for as long as
-// name servers remember. A connection by key gives way to one by certificate once the other side takes those:
-// that is dialled beside it first. Refuses: to keep what could not be sent. Raft repairs its own; batches
-// hear `down`.
+// One outgoing connection to one member on one channel: dials, sends the hello, pings, and redials. Each side
+// sends on the connections that it dialed and only responds on accepted ones. Simultaneous dials therefore
+// never conflict, and a one-way partition is detected as such.
+//
+// If a member has just connected from some address, that address is tried first, because cached DNS records
+// may be stale. A connection authenticated by key is replaced by one with certificates once the other side
+// accepts them. Unsent frames are not kept: Raft retransmits its messages, and batches are resent.
 
 import type { LookupFunction, Socket } from 'node:net'
 import { backoffMs } from './backoff.ts'
 import { dial } from './dial.ts'
 import { type Frame, HEADER_BYTES, HELLO, MAX_FRAME_BYTES, PING, PONG, REFUSED, WELCOME } from './frame.ts'
-import { decodeRefusal, encodeHello, type Refusal } from './frame-body.ts'
-import type { Pen } from './pen.ts'
+import { decodeRejection, encodeHello, type Rejection } from './frame-body.ts'
+import type { FrameWriter } from './pen.ts'
 import {
+  CA_REMOVAL_GRACE_MS,
   type DialFailure,
-  FORSAKEN_MS,
-  inForce,
-  moreTelling,
+  type DialRoute,
+  isCredentialActive,
+  moreInformativeFailure,
+  nextRoute,
   type Proof,
+  routesTo,
   type Security,
-  type Way,
-  wayAfter,
-  waysTo,
 } from './security.ts'
 import { type Address, BULK, type Channel, type Peer } from './transport.ts'
 import { type Counters, Wire } from './wire.ts'
 
-/** From the look-up of the name to the welcome, milliseconds. */
+/** Time limit from the DNS lookup to the WELCOME frame. */
 export const CONNECT_MS = 3000
-/** Bulk may be silent this many times longer: its answers wait behind chunks that are worked off. */
-const BULK_PATIENCE = 10
+/** Multiplier of the bulk channel's liveness timeout, because its responses queue behind chunks. */
+const BULK_TIMEOUT_FACTOR = 10
 /**
- * After a dial by certificate that failed, where the key still opens, until the next one: where nobody
- * answered, and where the certificate did not do. Milliseconds.
+ * Delays before trying certificates again while the key still works: after no response, and after a
+ * certificate was rejected.
  */
-const SILENT_AGAIN_MS = 5000
-const REFUSED_AGAIN_MS = 60_000
+const RETRY_AFTER_SILENCE_MS = 5000
+const RETRY_AFTER_REJECTION_MS = 60_000
 
 export type LinkOptions = {
   readonly peer: Peer
   readonly channel: Channel
-  readonly pen: Pen
+  readonly pen: FrameWriter
   readonly counters: Counters
   readonly security: Security
   readonly lookup?: LookupFunction | undefined
   readonly now: () => number
-  /** 0 up to 1. */
+  /** Returns a random number in [0, 1). */
   readonly random: () => number
   readonly queueBytes: number
-  /** No sign of life for this long closes a connection, milliseconds. */
+  /** A connection that is silent for this long is closed. */
   readonly deadMs: number
   readonly up: () => void
   readonly down: (reason: string) => void
-  readonly refused: (refusal: Refusal) => void
-  /** Where the other side takes certificates alone, as it has told; 0: nowhere, or it has not. */
+  readonly refused: (refusal: Rejection) => void
+  /** Returns the peer's advertised certificate-only port, or 0 if there is none. */
   readonly tlsPort: () => number
-  /** Whoever is there has another network key, or a certificate that does not do. */
-  readonly untrusted: (failure: DialFailure, way: Way) => void
+  /** Called if the peer has another network key or a certificate is rejected. */
+  readonly untrusted: (failure: DialFailure, way: DialRoute) => void
   readonly changed: () => void
-  /** Answers on this connection other than the greeting. */
+  /** Handles frames received on this connection after the handshake. */
   readonly reply: (frame: Frame) => void
 }
 
-/** Refusals that end by themselves, soon. */
-const PASSING: readonly string[] = ['cut by a fault on request', 'no cluster yet', 'held']
+/** Codes of transient rejections. */
+const TRANSIENT_CODES: readonly string[] = ['cut by a fault on request', 'no cluster yet', 'held']
 
 export type LinkState = 'stopped' | 'dialing' | 'up' | 'refused'
 
 export class Link {
   readonly o: LinkOptions
   state: LinkState = 'stopped'
-  /** Greeted and welcomed. */
+  /** The connection once it has been welcomed, otherwise null. */
   wire: Wire | null = null
-  /** Why it is not up, or was not the last time. */
+  /** The reason for the last failure or disconnect. */
   lastError = ''
   connects = 0
   private socket: Socket | null = null
   private timer: ReturnType<typeof setTimeout> | undefined
-  /** Of the dial that counts: what an older one still says is nobody's. */
+  /** Number of the current dial attempt. Callbacks of older attempts are ignored. */
   private attempt = 0
   private failures = 0
-  /** Of this round of dials, and the one that is tried, or was. */
-  private ways: readonly Way[] = []
+  /** The routes of this round of dials. `tried` is the index of the current one. */
+  private routes: readonly DialRoute[] = []
   private tried = 0
   private failed: DialFailure | null = null
   private proof: Proof = ''
-  /** Certificates are not tried before, where there is another way. */
+  /** Certificates are not tried before this time if another route exists. */
   private certificatesFromMs = Number.NEGATIVE_INFINITY
-  /** Since when what opened this connection would open none. */
-  private forsakenMs = Number.POSITIVE_INFINITY
+  /** Time since which this connection's credentials are no longer trusted, or Infinity. */
+  private untrustedSinceMs = Number.POSITIVE_INFINITY
   private delay = 0
-  /** Where it was met since this was last up; null: nowhere. One dial goes there. */
-  private met: Address | null = null
-  /** Where it may be as well: every second dial goes there. */
+  /** An address at which the peer was just seen, or null. It is dialed once. */
+  private seenAt: Address | null = null
+  /** An alternative address, which every second dial uses. */
   private elsewhere: Address | null
-  /** Where the dial that counts went. */
+  /** The address of the current dial. */
   private at: Address
 
   constructor(options: LinkOptions) {
@@ -108,122 +108,139 @@ export class Link {
   }
 
   /**
-   * It has just dialled us from there, and is now dialled there instead of where this dial, or the next,
-   * would go.
+   * Redials at `host`, from which the peer has just connected, unless the link is up or already dialing
+   * there.
    */
   meet(host: string): void {
     if (this.state === 'stopped' || this.state === 'up' || this.socket?.remoteAddress === host) return
-    this.meetAt({ host, port: (this.elsewhere ?? this.o.peer.address).port })
+    this.redialAt({ host, port: (this.elsewhere ?? this.o.peer.address).port })
   }
 
-  /** It may be there as well, and is dialled there at once if it is away; null: not any more. */
+  /**
+   * Sets the alternative address, or clears it with null. A new address is dialed immediately if the link is
+   * down.
+   */
   moved(elsewhere: Address | null): void {
     const { host = '', port = 0 } = this.elsewhere ?? {}
     this.elsewhere = elsewhere
     if (elsewhere === null || (elsewhere.host === host && elsewhere.port === port)) return
-    if (this.state !== 'stopped' && this.state !== 'up') this.meetAt(elsewhere)
+    if (this.state !== 'stopped' && this.state !== 'up') this.redialAt(elsewhere)
   }
 
-  private meetAt(address: Address): void {
+  private redialAt(address: Address): void {
     this.end(this.lastError)
-    this.met = address
+    this.seenAt = address
     this.dial()
   }
 
-  /** How it is connected, or was dialled last. */
-  get way(): Way | undefined {
-    return this.ways[this.tried]
+  /** The route of the current connection or of the last dial. */
+  get way(): DialRoute | undefined {
+    return this.routes[this.tried]
   }
 
-  /** It was started anew, or takes certificates elsewhere: they are worth another try. */
+  /**
+   * Allows certificates to be tried again, because the peer has restarted or changed its certificate port.
+   */
   renewed(): void {
     this.certificatesFromMs = Number.NEGATIVE_INFINITY
   }
 
-  /** No more dials; what waits is lost. */
+  /** Closes the connection and stops dialing. Queued frames are lost. */
   stop(reason: string): void {
     this.end(reason)
-    this.met = null
+    this.seenAt = null
     this.state = 'stopped'
     this.failures = 0
   }
 
-  /** Fault on request. */
+  /** Sets the injected delay. */
   set delayMs(ms: number) {
     this.delay = ms
     if (this.wire !== null) this.wire.delayMs = ms
   }
 
-  /** Once every keepalive: asks for a sign of life, and ends a connection that gives none. */
+  /**
+   * Pings the peer, and closes the connection if it is silent or no longer trusted. Called once per keepalive
+   * interval.
+   */
   beat(nowMs: number): void {
     const { wire } = this
     if (wire === null) return
     const { channel, deadMs, pen, peer } = this.o
-    const patience = channel === BULK ? deadMs * BULK_PATIENCE : deadMs
-    const lifeMs = channel === BULK ? Math.max(wire.heardMs, wire.passedMs) : wire.heardMs
-    const forsaken = this.forsaken(nowMs)
-    if (forsaken !== '') wire.close(forsaken)
-    else if (nowMs - lifeMs > patience) wire.close(`no sign of life for ${Math.round(nowMs - lifeMs)} ms`)
+    const timeoutMs = channel === BULK ? deadMs * BULK_TIMEOUT_FACTOR : deadMs
+    const lastActivityMs = channel === BULK ? Math.max(wire.heardMs, wire.passedMs) : wire.heardMs
+    const revocationReason = this.revocationReason(nowMs)
+    if (revocationReason !== '') wire.close(revocationReason)
+    else if (nowMs - lastActivityMs > timeoutMs)
+      wire.close(`no sign of life for ${Math.round(nowMs - lastActivityMs)} ms`)
     else {
       pen.plain(wire, PING, peer.id)
-      this.improve(wire, nowMs)
+      this.upgradeToCertificate(wire, nowMs)
     }
   }
 
-  /** Why this connection may not go on; '': it may. One by certificate has time to be replaced. */
-  private forsaken(nowMs: number): string {
-    if (inForce(this.o.security, this.proof)) {
-      this.forsakenMs = Number.POSITIVE_INFINITY
+  /**
+   * Returns the reason to close a connection whose credentials were removed, or ''. One that uses a
+   * certificate gets a grace period.
+   */
+  private revocationReason(nowMs: number): string {
+    if (isCredentialActive(this.o.security, this.proof)) {
+      this.untrustedSinceMs = Number.POSITIVE_INFINITY
       return ''
     }
     if (this.way?.by !== 'certificate') return 'its network key was taken away'
-    this.forsakenMs = Math.min(this.forsakenMs, nowMs)
-    return nowMs - this.forsakenMs < FORSAKEN_MS ? '' : 'the authority of its certificate was taken away'
+    this.untrustedSinceMs = Math.min(this.untrustedSinceMs, nowMs)
+    return nowMs - this.untrustedSinceMs < CA_REMOVAL_GRACE_MS
+      ? ''
+      : 'the authority of its certificate was taken away'
   }
 
-  /** Dials by certificate beside a connection by key, or by what was taken away; then that one may go. */
-  private improve(wire: Wire, nowMs: number): void {
+  /**
+   * Dials a replacement with certificates if the connection uses the key or a removed CA, and switches over
+   * on success.
+   */
+  private upgradeToCertificate(wire: Wire, nowMs: number): void {
     const { security, lookup, peer, pen, tlsPort } = this.o
-    const good = this.way?.by === 'certificate' && this.forsakenMs === Number.POSITIVE_INFINITY
-    const way = waysTo(security, this.at, tlsPort())[0]
+    const good = this.way?.by === 'certificate' && this.untrustedSinceMs === Number.POSITIVE_INFINITY
+    const way = routesTo(security, this.at, tlsPort())[0]
     if (good || way?.by !== 'certificate' || nowMs < this.certificatesFromMs) return
-    // One such dial at a time.
+    // Allow only one such dial at a time.
     this.certificatesFromMs = Number.POSITIVE_INFINITY
     const socket = dial(
       { way, security, lookup, name: pen.self.name, who: { name: peer.name, host: this.at.host } },
       (opened, proof) => {
-        clearTimeout(late)
+        clearTimeout(timeout)
         this.renewed()
         if (this.wire !== wire) return void opened.destroy()
         this.end('it goes on by certificate')
         this.state = 'dialing'
-        this.ways = [way]
+        this.routes = [way]
         this.tried = 0
         this.opened(opened, proof, this.attempt)
       },
       (failure) => {
-        clearTimeout(late)
-        this.certificatesFromMs = this.o.now() + againMs(failure)
+        clearTimeout(timeout)
+        this.certificatesFromMs = this.o.now() + certificateRetryMs(failure)
         if (failure.certificate === true) this.o.untrusted(failure, way)
       },
     )
-    const late = setTimeout(() => socket.destroy(), CONNECT_MS)
+    const timeout = setTimeout(() => socket.destroy(), CONNECT_MS)
   }
 
   private dial(): void {
     const { peer, security, tlsPort, now } = this.o
     if (this.state !== 'refused') this.state = 'dialing'
     const usual = this.elsewhere !== null && this.failures % 2 === 1 ? this.elsewhere : peer.address
-    this.at = this.met ?? usual
+    this.at = this.seenAt ?? usual
     const byKey = security === 'plain' || security.certificates?.required !== true
-    this.ways = waysTo(security, this.at, byKey && now() < this.certificatesFromMs ? 0 : tlsPort())
+    this.routes = routesTo(security, this.at, byKey && now() < this.certificatesFromMs ? 0 : tlsPort())
     this.failed = null
     this.try(0)
   }
 
   private try(number: number): void {
     const { peer, security, lookup, pen } = this.o
-    const way = this.ways[number]
+    const way = this.routes[number]
     if (way === undefined) {
       this.fail({ wrongKey: true, sentence: 'there is no network key' })
       return
@@ -239,7 +256,7 @@ export class Link {
         else socket.destroy()
       },
       (failure) => {
-        if (current()) this.missed(failure)
+        if (current()) this.onRouteFailed(failure)
       },
     )
   }
@@ -248,17 +265,20 @@ export class Link {
     clearTimeout(this.timer)
     this.timer = setTimeout(() => {
       if (this.attempt === attempt && this.state !== 'stopped')
-        this.missed({ wrongKey: false, sentence: `no welcome within ${CONNECT_MS} ms` })
+        this.onRouteFailed({ wrongKey: false, sentence: `no welcome within ${CONNECT_MS} ms` })
     }, CONNECT_MS)
   }
 
-  /** This way leads to nothing: another one may, while keys are changed or certificates take their place. */
-  private missed(failure: DialFailure): void {
+  /**
+   * Handles a failed route by trying the next one, which may work during a key rotation or certificate
+   * migration.
+   */
+  private onRouteFailed(failure: DialFailure): void {
     const { way } = this
-    const next = wayAfter(this.ways, this.tried, failure)
-    if (way?.by === 'certificate') this.certificatesFromMs = this.o.now() + againMs(failure)
+    const next = nextRoute(this.routes, this.tried, failure)
+    if (way?.by === 'certificate') this.certificatesFromMs = this.o.now() + certificateRetryMs(failure)
     if (way !== undefined && failure.certificate === true) this.o.untrusted(failure, way)
-    this.failed = moreTelling(this.failed, failure)
+    this.failed = moreInformativeFailure(this.failed, failure)
     if (next < 0) {
       this.fail(this.failed)
       return
@@ -269,13 +289,13 @@ export class Link {
 
   private opened(socket: Socket, proof: Proof, attempt: number): void {
     this.proof = proof
-    this.forsakenMs = Number.POSITIVE_INFINITY
+    this.untrustedSinceMs = Number.POSITIVE_INFINITY
     this.socket = socket
     this.limit(attempt)
-    this.greet(socket, attempt)
+    this.sendHello(socket, attempt)
   }
 
-  private greet(socket: Socket, number: number): void {
+  private sendHello(socket: Socket, number: number): void {
     const { peer, channel, pen, queueBytes, counters, now } = this.o
     const wire: Wire = new Wire(socket, queueBytes, counters, now, {
       frame: (frame) => {
@@ -307,7 +327,7 @@ export class Link {
 
   private take(wire: Wire, frame: Frame): void {
     const { pen, peer } = this.o
-    // Somebody else dials over there in our name: are we still here?
+    // The peer pings to check whether this incarnation is alive when another one connects with the same ID.
     if (this.wire !== null && frame.kind === PING) pen.echo(wire, PONG, peer.id, frame.sentUs)
     else if (this.wire !== null) this.o.reply(frame)
     else if (frame.kind === WELCOME) {
@@ -316,41 +336,44 @@ export class Link {
       this.wire = wire
       this.state = 'up'
       this.failures = 0
-      this.met = null
+      this.seenAt = null
       this.connects++
       this.o.changed()
       this.o.up()
     } else if (frame.kind === REFUSED) {
-      const refusal = decodeRefusal(frame.body)
+      const refusal = decodeRejection(frame.body)
       if (refusal === null) wire.close('it refused without a reason')
       else if (refusal.code === 'certificate')
-        this.missed({ wrongKey: false, certificate: true, sentence: refusal.sentence })
-      else this.turnedAway(refusal)
+        this.onRouteFailed({ wrongKey: false, certificate: true, sentence: refusal.sentence })
+      else this.onRejected(refusal)
     } else wire.close('it did not greet')
   }
 
-  private turnedAway(refusal: Refusal): void {
-    // Where it was met, or may be, somebody else may listen, who does not speak for it.
+  private onRejected(refusal: Rejection): void {
+    // Report only rejections from the directory's address. Another replica may be listening at an alternative
+    // one.
     if (this.at === this.o.peer.address) this.o.refused(refusal)
-    // The owner may have stopped this in the meantime.
+    // The callback may have stopped this link.
     if (this.state !== 'stopped') this.fail({ wrongKey: false, sentence: refusal.sentence }, refusal)
   }
 
-  /** This dial, or the connection it made, is over. */
-  private fail(failure: DialFailure, refusal: Refusal | null = null): void {
+  /** Ends the current dial or connection and schedules the next dial. */
+  private fail(failure: DialFailure, refusal: Rejection | null = null): void {
     if (failure.wrongKey && this.way !== undefined) this.o.untrusted(failure, this.way)
     this.end(failure.sentence)
-    if (this.met !== null) {
-      this.met = null
+    if (this.seenAt !== null) {
+      this.seenAt = null
       this.dial()
       return
     }
-    const said = this.at === this.o.peer.address ? refusal : null
-    const lasting =
-      failure.wrongKey || failure.certificate === true || (said !== null && said.code !== 'superseded')
-    const passing = refusal !== null && PASSING.includes(refusal.code)
+    const rejection = this.at === this.o.peer.address ? refusal : null
+    const persistent =
+      failure.wrongKey ||
+      failure.certificate === true ||
+      (rejection !== null && rejection.code !== 'superseded')
+    const transient = refusal !== null && TRANSIENT_CODES.includes(refusal.code)
     this.failures++
-    this.state = lasting && !passing ? 'refused' : 'dialing'
+    this.state = persistent && !transient ? 'refused' : 'dialing'
     this.timer = setTimeout(
       () => {
         if (this.state !== 'stopped') this.dial()
@@ -374,5 +397,5 @@ export class Link {
   }
 }
 
-const againMs = ({ certificate }: DialFailure): number =>
-  certificate === true ? REFUSED_AGAIN_MS : SILENT_AGAIN_MS
+const certificateRetryMs = ({ certificate }: DialFailure): number =>
+  certificate === true ? RETRY_AFTER_REJECTION_MS : RETRY_AFTER_SILENCE_MS

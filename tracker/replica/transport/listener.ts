@@ -1,108 +1,110 @@
-// A port on which other replicas are awaited: with the network key or with certificates, never with both
-// (security.ts). Refuses: strangers in crowds, and to let anybody in who has proved nothing.
+// Creates the server for a replica port, which authenticates either by network key or by certificate, never
+// both (see security.ts). It limits the number and duration of unauthenticated connections.
 
 import { createServer, type Server, type Socket } from 'node:net'
 import { createServer as createTlsServer, type TLSSocket, type Server as TlsServer } from 'node:tls'
-import { certificateFault, certifiedServer, namesOf, type Pem, rootOf } from './certificates.ts'
-import { codeOf, GREETING_MS } from './dial.ts'
+import { certifiedServer, namesOf, type Pem, rootOf, verifyPeerCertificate } from './certificates.ts'
+import { codeOf, HANDSHAKE_TIMEOUT_MS } from './dial.ts'
 import { refusedFrame } from './frame-body.ts'
-import { cameByKey, cameWith, isWrongKey, type Psk, serverTls } from './psk.ts'
+import { isWrongKey, type Psk, presentedIdentity, presentedValidKey, serverTls } from './psk.ts'
 import type { DialFailure, Proof } from './security.ts'
-import { Strangers } from './strangers.ts'
+import { HandshakeLimiter } from './strangers.ts'
 
 /**
- * Connections at once that others opened with the key: three a member, questions, and room for old ones not
- * yet closed.
+ * Maximum number of authenticated connections: three per member, plus queries and old connections that are
+ * still closing.
  */
 const MAX_ACCEPTED = 512
-/** Before they have proved anything, and as many again from addresses of members. */
-const STRANGERS = { most: 128, mostOfNetwork: 64, forMs: GREETING_MS }
-/** For whoever was turned away to read why, milliseconds. */
-const PARTING_MS = 1000
+/** Limits on unauthenticated connections. Members' addresses get a separate pool of the same size. */
+const HANDSHAKE_LIMITS = { most: 128, mostOfNetwork: 64, forMs: HANDSHAKE_TIMEOUT_MS }
+/** Time for a rejected client to read the reason before the connection is destroyed. */
+const REJECTION_LINGER_MS = 1000
 
-/** What one port takes. */
-export type Takes =
+/** The authentication method of a port. */
+export type PortAuth =
   | { readonly kind: 'plain' }
   | { readonly kind: 'keys'; readonly keys: () => readonly Psk[] }
   | { readonly kind: 'certificates'; readonly pem: () => Pem }
 
-/** Somebody who dialled us: also what it says of itself, as far as it got. */
+/** A rejected incoming connection, with the name and key identity that it presented, if any. */
 export type Refused = DialFailure & { readonly name?: string; readonly identity?: string }
 
 export type Opened = {
   readonly proof: Proof
-  /** That its certificate is for; null: it came by another way. */
+  /** The DNS names in the client's certificate, or null if it authenticated otherwise. */
   readonly names: readonly string[] | null
 }
 
 export type ListenerOptions = {
-  readonly takes: Takes
-  /** Is this network one of members? Strangers elsewhere cannot take its places. */
+  readonly takes: PortAuth
+  /** Returns true for a network of members, which has its own pool of unauthenticated connections. */
   readonly isKnown: (network: string) => boolean
-  /** Everything was proved. */
+  /** Called once a connection is authenticated. */
   readonly opened: (socket: Socket, how: Opened) => void
   readonly refused: (from: string, failure: Refused) => void
 }
 
-/** Not listening yet. */
+/** Creates the server, without listening yet. */
 export const listenerOf = (o: ListenerOptions): Server => {
   const { takes, opened } = o
   const server =
     takes.kind === 'plain'
       ? createServer({ noDelay: true }, (socket) => opened(socket, { proof: '', names: null }))
       : tlsServer(o, takes)
-  server.maxConnections = MAX_ACCEPTED + 2 * STRANGERS.most
-  server.on('drop', (d) => fault(o, d?.remoteAddress, 'too many connections'))
+  server.maxConnections = MAX_ACCEPTED + 2 * HANDSHAKE_LIMITS.most
+  server.on('drop', (d) => reportRejection(o, d?.remoteAddress, 'too many connections'))
   return server
 }
 
-const fault = ({ refused }: ListenerOptions, from: string | undefined, sentence: string): void =>
+const reportRejection = ({ refused }: ListenerOptions, from: string | undefined, sentence: string): void =>
   refused(from ?? 'somebody', { wrongKey: false, sentence })
 
-const tlsServer = (o: ListenerOptions, takes: Exclude<Takes, { kind: 'plain' }>): Server => {
-  // TLS wraps the connection that came: both ends of it are found under where it comes from.
+const tlsServer = (o: ListenerOptions, takes: Exclude<PortAuth, { kind: 'plain' }>): Server => {
+  // The raw socket and its TLS wrapper are different objects, so both are looked up by remote address and
+  // port.
   const waiting = new Map<string, Socket>()
   const nameOf = (socket: Socket): string => `${socket.remoteAddress} ${socket.remotePort}`
-  const strangers = new Strangers<string>(
-    STRANGERS,
-    (name, why) => {
+  const limiter = new HandshakeLimiter<string>(
+    HANDSHAKE_LIMITS,
+    (name, reason) => {
       const socket = waiting.get(name)
       if (socket === undefined) return
-      const sentence = why === 'late' ? 'no TLS handshake in time' : 'gave way to newer connections'
-      fault(o, socket.remoteAddress, sentence)
+      const sentence = reason === 'late' ? 'no TLS handshake in time' : 'gave way to newer connections'
+      reportRejection(o, socket.remoteAddress, sentence)
       socket.destroy()
     },
     o.isKnown,
   )
   const settled = (name: string): void => {
-    strangers.left(name)
+    limiter.left(name)
     waiting.delete(name)
   }
-  const common = { handshakeTimeout: GREETING_MS, noDelay: true }
+  const common = { handshakeTimeout: HANDSHAKE_TIMEOUT_MS, noDelay: true }
   const tls = takes.kind === 'keys' ? serverTls(takes.keys) : certifiedServer(takes.pem())
   const server = createTlsServer({ ...tls, ...common }, (socket) => {
-    const how = takes.kind === 'keys' ? keyed(o, takes.keys, socket) : certified(o, socket)
+    const how =
+      takes.kind === 'keys' ? authenticateByKey(o, takes.keys, socket) : authenticateByCertificate(o, socket)
     if (how === null) return
     settled(nameOf(socket))
     o.opened(socket, how)
   })
-  if (takes.kind === 'certificates') follow(server, takes.pem)
+  if (takes.kind === 'certificates') reloadCertificate(server, takes.pem)
   server.prependListener('connection', (socket: Socket) => {
     const name = nameOf(socket)
     socket.once('close', () => {
       if (waiting.get(name) === socket) settled(name)
     })
     waiting.set(name, socket)
-    strangers.came(name, socket.remoteAddress ?? '')
+    limiter.came(name, socket.remoteAddress ?? '')
   })
   server.on('tlsClientError', (error: Error, socket: TLSSocket) => {
-    if (!WENT_AWAY.includes(codeOf(error))) noHandshake(o, error, socket)
+    if (!DISCONNECT_CODES.includes(codeOf(error))) reportHandshakeError(o, error, socket)
   })
   return server
 }
 
-/** A certificate that took another one's place counts from the next connection on. */
-const follow = (server: TlsServer, pem: () => Pem): void => {
+/** Applies a reloaded certificate from the next connection on. */
+const reloadCertificate = (server: TlsServer, pem: () => Pem): void => {
   let used = pem()
   server.prependListener('connection', () => {
     if (pem() === used) return
@@ -111,39 +113,46 @@ const follow = (server: TlsServer, pem: () => Pem): void => {
   })
 }
 
-const keyed = (o: ListenerOptions, keys: () => readonly Psk[], socket: TLSSocket): Opened | null => {
-  if (cameByKey(socket, keys())) return { proof: cameWith(socket), names: null }
-  fault(o, socket.remoteAddress, 'its network key was taken away')
+const authenticateByKey = (
+  o: ListenerOptions,
+  keys: () => readonly Psk[],
+  socket: TLSSocket,
+): Opened | null => {
+  if (presentedValidKey(socket, keys())) return { proof: presentedIdentity(socket), names: null }
+  reportRejection(o, socket.remoteAddress, 'its network key was taken away')
   socket.destroy()
   return null
 }
 
-/** Whoever is turned away hears why, and counts as a stranger until it is gone. */
-const certified = (o: ListenerOptions, socket: TLSSocket): Opened | null => {
+/**
+ * Verifies the client's certificate. A rejected client is told why, and counts as unauthenticated until it
+ * disconnects.
+ */
+const authenticateByCertificate = (o: ListenerOptions, socket: TLSSocket): Opened | null => {
   const names = namesOf(socket)
-  const sentence = certificateFault(socket, null)
+  const sentence = verifyPeerCertificate(socket, null)
   if (sentence === '') return { proof: rootOf(socket), names }
   const name = names[0]?.split('.')[0] ?? ''
   o.refused(socket.remoteAddress ?? 'somebody', { wrongKey: false, certificate: true, sentence, name })
   socket.on('error', () => {})
   socket.resume()
   socket.end(refusedFrame({ code: 'certificate', sentence }))
-  setTimeout(() => socket.destroy(), PARTING_MS).unref()
+  setTimeout(() => socket.destroy(), REJECTION_LINGER_MS).unref()
   return null
 }
 
-const noHandshake = (o: ListenerOptions, error: Error, socket: TLSSocket): void => {
+const reportHandshakeError = (o: ListenerOptions, error: Error, socket: TLSSocket): void => {
   const wrongKey = o.takes.kind === 'keys' && isWrongKey(error)
   const what = o.takes.kind === 'keys' ? 'with a network key' : 'by certificate'
   if (!wrongKey) {
-    fault(o, socket.remoteAddress, `no TLS handshake ${what} (${codeOf(error)})`)
+    reportRejection(o, socket.remoteAddress, `no TLS handshake ${what} (${codeOf(error)})`)
     return
   }
-  // Without the option it is false or null.
-  const called = socket.servername as string | false | null
-  const stranger = { identity: cameWith(socket), ...(called ? { name: called } : {}) }
-  o.refused(socket.remoteAddress ?? 'somebody', { wrongKey, sentence: 'wrong network key', ...stranger })
+  // `servername` is false or null if the client sent no SNI.
+  const serverName = socket.servername as string | false | null
+  const client = { identity: presentedIdentity(socket), ...(serverName ? { name: serverName } : {}) }
+  o.refused(socket.remoteAddress ?? 'somebody', { wrongKey, sentence: 'wrong network key', ...client })
 }
 
-/** The caller ended it: nobody turned it away. */
-const WENT_AWAY: readonly string[] = ['ECONNRESET', 'EPIPE', 'ECONNABORTED']
+/** Errors caused by the client disconnecting, which are not reported as rejections. */
+const DISCONNECT_CODES: readonly string[] = ['ECONNRESET', 'EPIPE', 'ECONNABORTED']

@@ -1,4 +1,4 @@
-// What waits is joined while the socket is busy, and never more than the limit.
+// Tests write coalescing and the size limit of a connection's send queue.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -10,7 +10,7 @@ const head = { kind: RAFT, level: 1, clusterHigh: 0, clusterLow: 0, from: 1, to:
 const push = (box: Outbox, bytes: number, fill = 1): boolean =>
   box.push(head, newStamp(), new Uint8Array(bytes).fill(fill))
 
-test('while the socket holds enough, what comes is joined for later', () => {
+test('frames are coalesced while the socket has too much in flight', () => {
   const box = new Outbox(10_000_000)
   assert.equal(box.take(), null)
   push(box, 300_000, 7)
@@ -33,7 +33,7 @@ test('while the socket holds enough, what comes is joined for later', () => {
   assert.deepEqual(fills, [7, 8, 9])
 })
 
-test('a buffer the socket still holds is not written over', () => {
+test('a buffer in flight is not overwritten', () => {
   const box = new Outbox(1_000_000)
   push(box, 100, 1)
   const first = box.take()!
@@ -47,7 +47,7 @@ test('a buffer the socket still holds is not written over', () => {
   assert.equal(second.bytes[HEADER_BYTES], 2)
 })
 
-test('the limit counts what the socket holds, and one frame always fits', () => {
+test('the limit includes bytes in flight, and an empty outbox accepts any frame', () => {
   const box = new Outbox(1000)
   assert.equal(push(box, 5000), true)
   const turn = box.take()!

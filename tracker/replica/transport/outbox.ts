@@ -1,24 +1,23 @@
-// What waits to be written to one connection: the frames of a turn side by side in one buffer, and an account
-// of what the socket has not taken yet. Refuses: more than its limit, and to write: the connection takes the
-// buffer when the turn ends.
+// A connection's bounded send queue. Frames are coalesced in one buffer, which the connection takes and
+// writes at the end of a loop iteration. Bytes that the socket has not flushed yet count toward the limit.
 
 import { HEADER_BYTES, type Head, type Stamp, writeHeader } from './frame.ts'
 
-const FIRST_BYTES = 16 * 1024
-/** Buffers above this are not used twice: a bulk connection fills some of this size all the time. */
+const INITIAL_BYTES = 16 * 1024
+/** Maximum size of a buffer that is reused. A bulk connection regularly fills buffers of this size. */
 const KEEP_BYTES = 2 * 1024 * 1024
 const SPARE_BUFFERS = 4
-/** No further write while the socket holds this much: what comes meanwhile is joined. */
+/** No further write starts while this much is in flight. Frames are coalesced meanwhile. */
 const IN_FLIGHT_BYTES = 256 * 1024
 const NO_PREFIX = new Uint8Array(0)
 
-export type Turn = { readonly bytes: Uint8Array; readonly frames: number }
+export type CoalescedWrite = { readonly bytes: Uint8Array; readonly frames: number }
 
 export class Outbox {
   readonly limitBytes: number
-  /** Written to the socket, which has not passed it on yet. */
+  /** Bytes written to the socket and not yet flushed. */
   private inFlight = 0
-  private buffer: Uint8Array = new Uint8Array(FIRST_BYTES)
+  private buffer: Uint8Array = new Uint8Array(INITIAL_BYTES)
   private view = new DataView(this.buffer.buffer)
   private used = 0
   private frames = 0
@@ -36,11 +35,14 @@ export class Outbox {
     return this.frames
   }
 
-  /** One frame; its body is `prefix` then `body`, copied. False: the limit is reached. */
+  /**
+   * Queues a frame whose body is a copy of `prefix` followed by `body`. Returns false if the limit is
+   * reached.
+   */
   push(head: Head, stamp: Stamp, body: Uint8Array, prefix: Uint8Array = NO_PREFIX): boolean {
     const bytes = prefix.length + body.length
     const whole = HEADER_BYTES + bytes
-    // An empty box takes any frame: else one that is longer than the limit would never leave.
+    // An empty outbox accepts any frame, so that one larger than the limit can still be sent.
     if (this.queuedBytes > 0 && this.queuedBytes + whole > this.limitBytes) return false
     if (this.used + whole > this.buffer.length) this.grow(this.used + whole)
     writeHeader(this.view, this.used, head, stamp, bytes)
@@ -52,24 +54,24 @@ export class Outbox {
   }
 
   /**
-   * All that waits, to be written at once, or null: nothing, or the socket has enough. Give it back by
-   * `written`.
+   * Returns all queued frames as one write, or null if there are none or too much is in flight. Call
+   * `written` when the write completes.
    */
-  take(): Turn | null {
+  take(): CoalescedWrite | null {
     if (this.frames === 0 || this.inFlight >= IN_FLIGHT_BYTES) return null
-    const turn = { bytes: this.buffer.subarray(0, this.used), frames: this.frames }
+    const write = { bytes: this.buffer.subarray(0, this.used), frames: this.frames }
     this.inFlight += this.used
     this.used = 0
     this.frames = 0
-    this.buffer = this.spare.pop() ?? new Uint8Array(FIRST_BYTES)
+    this.buffer = this.spare.pop() ?? new Uint8Array(INITIAL_BYTES)
     this.view = new DataView(this.buffer.buffer)
-    return turn
+    return write
   }
 
-  /** The socket has passed it on and will not look at it again. */
-  written(turn: Turn): void {
-    this.inFlight -= turn.bytes.length
-    const whole = new Uint8Array(turn.bytes.buffer)
+  /** Releases a buffer that the socket has flushed. */
+  written(write: CoalescedWrite): void {
+    this.inFlight -= write.bytes.length
+    const whole = new Uint8Array(write.bytes.buffer)
     if (whole.length <= KEEP_BYTES && this.spare.length < SPARE_BUFFERS) this.spare.push(whole)
   }
 

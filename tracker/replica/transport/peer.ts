@@ -1,16 +1,16 @@
-// All that goes to one member: its three channels, what may wait on each, faults on request, and what is told
-// of it. Refuses: Raft messages that find no room or no connection (counted: Raft repairs them), and batches,
-// by saying so.
+// The outgoing side to one member: its three channels, their queue limits, injected faults and status. Raft
+// messages are dropped and counted if the channel is full or down, because Raft retransmits. For batches, the
+// caller is told.
 
 import type { LookupFunction } from 'node:net'
 import { MSG_APP, MSG_APP_RESP, messageInfo } from '@skep/raft/message.ts'
 import { addressText } from './dial.ts'
 import { raftType, type WireClock } from './echo.ts'
 import { BATCH, type Frame, KEEPALIVE, NOTICE, PONG, RAFT, RELAY, RELAYS_FROM, STREAM_ACK } from './frame.ts'
-import { encodeBatchHead, type Refusal } from './frame-body.ts'
+import { encodeBatchHead, type Rejection } from './frame-body.ts'
 import { Link } from './link.ts'
-import type { Pen } from './pen.ts'
-import type { DialFailure, Security, Way } from './security.ts'
+import type { FrameWriter } from './pen.ts'
+import type { DialFailure, DialRoute, Security } from './security.ts'
 import { OutgoingStreams } from './stream.ts'
 import {
   type Address,
@@ -27,54 +27,48 @@ import {
 } from './transport.ts'
 import { newCounters } from './wire.ts'
 
-/** What may wait on each channel, bytes. Appends: Raft has at most 8 MiB under way to a member. */
+/** Queue limit of each channel. Raft keeps at most 8 MiB of appends in flight to a member. */
 const QUEUE_BYTES: Record<Channel, number> = {
   [CONTROL]: 1024 * 1024,
   [APPENDS]: 32 * 1024 * 1024,
   [BULK]: 36 * 1024 * 1024,
 }
 /**
- * Batches are refused while this much waits: a leader that is this far behind would refuse them itself.
- * Bytes.
+ * Batches are rejected while this much is queued, because a leader so far behind would reject them anyway.
  */
 export const BATCH_QUEUE_BYTES = 8 * 1024 * 1024
-/**
- * Relays are dropped while this much waits in front of them: they are worth nothing if they are late.
- * Bytes.
- */
+/** Relay frames are dropped while this much is queued, because they are useless when late. */
 const RELAY_QUEUE_BYTES = 256 * 1024
-/** A longer message is no mere notice of a commit. */
-const NOTICE_MOST_BYTES = 96
+/** Maximum size of an empty append, which only carries the commit index. */
+const MAX_EMPTY_APPEND_BYTES = 96
 
 export type PeerOptions = {
-  readonly pen: Pen
+  readonly pen: FrameWriter
   readonly clock: WireClock
   readonly security: Security
   readonly lookup: LookupFunction | undefined
   readonly now: () => number
   readonly random: () => number
   readonly deadMs: number
-  /**
-   * How long a mere notice of a commit waits for an append that says the same, milliseconds; 0: not at all.
-   */
+  /** How long an empty append is delayed in case a real append replaces it. 0 disables the delay. */
   readonly noticeMs: number
   readonly up: (channel: Channel) => void
   readonly down: (channel: Channel, reason: string) => void
-  readonly refused: (refusal: Refusal) => void
-  /** Whoever is there has another network key, or a certificate that does not do. */
-  readonly untrusted: (failure: DialFailure, way: Way) => void
+  readonly refused: (refusal: Rejection) => void
+  /** Called if the peer has another network key or a certificate is rejected. */
+  readonly untrusted: (failure: DialFailure, way: DialRoute) => void
   readonly changed: () => void
 }
 
-export class PeerWay {
+export class PeerConnections {
   readonly peer: Peer
   readonly counters = newCounters()
   readonly streams: OutgoingStreams
   private readonly o: PeerOptions
   private readonly links: readonly Link[]
-  private notice: { group: number; message: Uint8Array } | null = null
-  private noticeTimer: ReturnType<typeof setTimeout> | undefined
-  private healing: ReturnType<typeof setTimeout> | undefined
+  private heldAppend: { group: number; message: Uint8Array } | null = null
+  private heldAppendTimer: ReturnType<typeof setTimeout> | undefined
+  private faultTimer: ReturnType<typeof setTimeout> | undefined
   fault: Fault | null = null
   rttMs: number | null = null
   level = 0
@@ -94,59 +88,59 @@ export class PeerWay {
     for (const link of this.links) link.start()
   }
 
-  /** It was started anew, and has dialled us from there. */
+  /** Called when a new incarnation of the member connects from `host`. */
   meet(host: string): void {
     for (const link of this.links) link.renewed()
     for (const link of this.links) link.meet(host)
   }
 
-  /** Where it takes certificates alone, by its own word; 0: nowhere. */
+  /** Sets the member's advertised certificate-only port, or 0 for none. */
   certifies(tlsPort: number): void {
     if (this.tlsPort !== tlsPort) for (const link of this.links) link.renewed()
     this.tlsPort = tlsPort
   }
 
-  /** It may be there as well; null: it is where it was said to be. */
+  /** Sets an alternative address, or clears it with null. */
   moved(elsewhere: Address | null): void {
     for (const link of this.links) link.moved(elsewhere)
   }
 
-  /** How this channel was opened. */
-  wayOf(channel: Channel): Way | undefined {
+  /** Returns the route by which a channel was opened. */
+  wayOf(channel: Channel): DialRoute | undefined {
     return this.links[channel]!.way
   }
 
-  /** The IP address at the other end of this channel; '': it is not up. */
+  /** Returns a channel's remote IP address, or '' if it is down. */
   reachedAt(channel: Channel): string {
     return this.links[channel]!.wire?.socket.remoteAddress ?? ''
   }
 
   stop(reason: string): void {
-    clearTimeout(this.healing)
+    clearTimeout(this.faultTimer)
     this.fault = null
     this.disconnect(reason)
   }
 
   private disconnect(reason: string): void {
-    clearTimeout(this.noticeTimer)
-    this.notice = null
+    clearTimeout(this.heldAppendTimer)
+    this.heldAppend = null
     for (const link of this.links) link.stop(reason)
   }
 
   raft(group: number, message: Uint8Array): void {
     const type = raftType(message)
     const append = type === MSG_APP
-    const small = append && this.o.noticeMs > 0 && message.length <= NOTICE_MOST_BYTES
+    const small = append && this.o.noticeMs > 0 && message.length <= MAX_EMPTY_APPEND_BYTES
     if (small && messageInfo(message)?.entries === 0) {
       this.hold(group, message)
       return
     }
-    // An append carries the commit index of its moment: it says all that the notice would have said.
-    if (append && this.notice?.group === group) this.notice = null
-    this.loose(append || type === MSG_APP_RESP ? APPENDS : CONTROL, RAFT, group, message)
+    // Every append carries the current commit index, so the delayed empty one is redundant.
+    if (append && this.heldAppend?.group === group) this.heldAppend = null
+    this.sendUnreliable(append || type === MSG_APP_RESP ? APPENDS : CONTROL, RAFT, group, message)
   }
 
-  /** False: neither sent nor kept. */
+  /** Queues a batch. Returns false if it was not accepted. */
   batch(group: number, incarnation: number, number: number, section: Uint8Array): boolean {
     const wire = this.links[APPENDS]!.wire
     const prefix = encodeBatchHead(incarnation, number)
@@ -165,10 +159,13 @@ export class PeerWay {
   }
 
   keepalive(group: number, body?: Uint8Array): void {
-    this.loose(CONTROL, KEEPALIVE, group, body)
+    this.sendUnreliable(CONTROL, KEEPALIVE, group, body)
   }
 
-  /** False: dropped. Never in front of anything of Raft's. */
+  /**
+   * Queues a relay frame on the bulk channel, so that it never delays Raft messages. Returns false if it was
+   * dropped.
+   */
   relay(body: Uint8Array): boolean {
     const { wire } = this.links[BULK]!
     const lost = this.fault?.loss !== undefined && this.o.random() < this.fault.loss
@@ -177,7 +174,7 @@ export class PeerWay {
     return this.o.pen.plain(wire, RELAY, this.peer.id, body)
   }
 
-  /** Would a relay arrive, as far as is known? */
+  /** True if the member is connected and supports relay frames. */
   get relays(): boolean {
     return (
       this.links[BULK]!.state === 'up' && this.links[CONTROL]!.state === 'up' && this.level >= RELAYS_FROM
@@ -189,11 +186,11 @@ export class PeerWay {
   }
 
   setFault(fault: Fault | null): void {
-    clearTimeout(this.healing)
+    clearTimeout(this.faultTimer)
     this.fault = fault
     if (fault !== null) {
       const inMs = Math.max(0, Math.min(fault.untilMs - this.o.now(), 2 ** 31 - 1))
-      this.healing = setTimeout(() => this.setFault(null), inMs)
+      this.faultTimer = setTimeout(() => this.setFault(null), inMs)
     }
     for (const link of this.links) link.delayMs = fault?.delayMs ?? 0
     const cut = fault?.cut
@@ -234,8 +231,8 @@ export class PeerWay {
     return up > 0 ? 'connecting' : 'dialing'
   }
 
-  /** What may be lost. */
-  private loose(channel: Channel, kind: number, group: number, body?: Uint8Array): void {
+  /** Sends a frame that may be dropped. */
+  private sendUnreliable(channel: Channel, kind: number, group: number, body?: Uint8Array): void {
     const { wire } = this.links[channel]!
     const lost = this.fault?.loss !== undefined && this.o.random() < this.fault.loss
     if (lost || wire === null || !this.o.pen.stamped(wire, kind, group, this.peer.id, body))
@@ -243,18 +240,18 @@ export class PeerWay {
   }
 
   private hold(group: number, message: Uint8Array): void {
-    if (this.notice !== null && this.notice.group !== group) this.release()
-    const waits = this.notice !== null
-    this.notice = { group, message: Uint8Array.from(message) }
+    if (this.heldAppend !== null && this.heldAppend.group !== group) this.release()
+    const waits = this.heldAppend !== null
+    this.heldAppend = { group, message: Uint8Array.from(message) }
     if (waits) return
-    clearTimeout(this.noticeTimer)
-    this.noticeTimer = setTimeout(() => this.release(), this.o.noticeMs)
+    clearTimeout(this.heldAppendTimer)
+    this.heldAppendTimer = setTimeout(() => this.release(), this.o.noticeMs)
   }
 
   private release(): void {
-    const { notice } = this
-    this.notice = null
-    if (notice !== null) this.loose(APPENDS, RAFT, notice.group, notice.message)
+    const { heldAppend: notice } = this
+    this.heldAppend = null
+    if (notice !== null) this.sendUnreliable(APPENDS, RAFT, notice.group, notice.message)
   }
 
   private link(channel: Channel): Link {

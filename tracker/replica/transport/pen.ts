@@ -1,19 +1,19 @@
-// Writes frames in this replica's name: header, time, and what the owner wants to say in it; and sees that
-// what was written in one turn goes out together. Refuses: to know what the frames are for.
+// Writes this replica's frames. Fills in the header's identity, timestamp and Raft state, and flushes the
+// frames of one loop iteration together.
 
 import type { WireClock } from './echo.ts'
 import { clusterDigest, type Head, newStamp } from './frame.ts'
 import type { Receiver, Self } from './transport.ts'
 import type { Wire } from './wire.ts'
 
-/** What it writes to: a connection. */
-export type PenWire = Pick<Wire, 'push' | 'flush'>
+/** The part of a connection that the writer uses. */
+export type FrameSink = Pick<Wire, 'push' | 'flush'>
 
-const NOTHING: Uint8Array = new Uint8Array(0)
-/** Of frames that are not about a group. */
+const EMPTY: Uint8Array = new Uint8Array(0)
+/** The stamp of frames that do not belong to a Raft group. */
 const BLANK = newStamp()
 
-export class Pen {
+export class FrameWriter {
   private readonly clock: WireClock
   private readonly now: () => number
   private readonly receiver: Pick<Receiver, 'stamp'>
@@ -29,12 +29,12 @@ export class Pen {
   }
   private readonly stamp = newStamp()
   private readonly pong = newStamp()
-  private readonly written = new Set<PenWire>()
+  private readonly written = new Set<FrameSink>()
   private flushing = false
   self: Self
-  /** Dials so far: each is newer than all before, whoever it went to. */
+  /** Number of dials so far, to all members. It orders this incarnation's connections. */
   dials = 0
-  /** Where this replica takes certificates alone, told in each greeting; 0: nowhere. */
+  /** This replica's certificate-only port, advertised in each hello, or 0 for none. */
   tlsPort = 0
 
   constructor(self: Self, clock: WireClock, now: () => number, receiver: Pick<Receiver, 'stamp'>) {
@@ -54,31 +54,31 @@ export class Pen {
     this.head.level = self.level
   }
 
-  /** About a group: stamped by the owner. False: it does not fit; nothing was written. */
-  stamped(wire: PenWire, kind: number, group: number, to: number, body = NOTHING, prefix = NOTHING): boolean {
+  /** Writes a frame with the group's current Raft state. Returns false if the queue is full. */
+  stamped(wire: FrameSink, kind: number, group: number, to: number, body = EMPTY, prefix = EMPTY): boolean {
     this.receiver.stamp(group, to, this.stamp)
     return this.push(wire, kind, group, to, this.stamp, body, prefix)
   }
 
-  /** About the connection itself, or a stream. */
-  plain(wire: PenWire, kind: number, to: number, body = NOTHING, prefix = NOTHING, group = 0): boolean {
+  /** Writes a frame without Raft state, for connection control or streams. */
+  plain(wire: FrameSink, kind: number, to: number, body = EMPTY, prefix = EMPTY, group = 0): boolean {
     return this.push(wire, kind, group, to, BLANK, body, prefix)
   }
 
-  /** Gives a time back to whose it is. */
-  echo(wire: PenWire, kind: number, to: number, sentUs: number): boolean {
+  /** Writes a frame that echoes the recipient's timestamp. */
+  echo(wire: FrameSink, kind: number, to: number, sentUs: number): boolean {
     this.pong.echoUs = sentUs
-    return this.push(wire, kind, 0, to, this.pong, NOTHING, NOTHING)
+    return this.push(wire, kind, 0, to, this.pong, EMPTY, EMPTY)
   }
 
-  /** What was written since the last time goes out, one write a connection. */
+  /** Flushes all frames written since the last flush, with one write per connection. */
   flush(): void {
     for (const wire of this.written) wire.flush()
     this.written.clear()
   }
 
   private push(
-    wire: PenWire,
+    wire: FrameSink,
     kind: number,
     group: number,
     to: number,
@@ -94,7 +94,7 @@ export class Pen {
     if (!wire.push(head, stamp, body, prefix)) return false
     this.written.add(wire)
     if (!this.flushing) {
-      // Whoever forgets to end its turn loses the joining with later turns, not the frame.
+      // Flush in a microtask, in case the caller does not.
       this.flushing = true
       queueMicrotask(() => {
         this.flushing = false

@@ -1,36 +1,34 @@
-// Who may talk to a replica: whoever has the network key. TLS 1.3 with a pre-shared key made from it; the
-// identity that is sent names the key, so that several can be valid while one replaces another. Refuses:
-// certificates, older TLS, and showing keys. Every connection has secrets of its own (ECDHE), so a key that
-// leaks later opens no old recording.
+// Authenticates replicas with TLS 1.3 and a pre-shared key (PSK) derived from the network key. The PSK
+// identity names the key, so several keys can be valid at once. ECDHE provides forward secrecy. Certificates
+// and older TLS versions are rejected.
 //
-// Rotation without a stop: add the new key as the second line everywhere, then make it the first everywhere,
-// then take the old one away: connections that were made with it are closed, and dialled again with the
-// other. A replica dials with its first key, and with the next one where that is refused.
+// To rotate without downtime, add the new key as the second line everywhere, then make it the first
+// everywhere, then remove the old one. Connections that use a removed key are closed and redialed. A replica
+// dials with its first key and falls back to the next.
 //
-// Nothing is resumed: a session ticket would open this port after its key was taken away, so none is given
-// out, and a connection that did not come by a key is none.
+// Session resumption is disabled, because a session ticket would keep working after its key was removed.
 
 import { constants, hkdfSync } from 'node:crypto'
 import type { TLSSocket, ConnectionOptions as TlsConnectOptions, TlsOptions } from 'node:tls'
 
 export type Psk = {
-  /** Goes over the wire in the clear: a hash that says nothing of the key. */
+  /** The PSK identity, sent in plaintext. It is a hash that does not reveal the key. */
   readonly identity: string
   readonly key: Buffer
 }
 
-/** Most keys valid at once. */
+/** Maximum number of keys that are valid at once. */
 export const MAX_KEYS = 8
-/** TLS 1.3 binds a key without a stated hash to SHA-256. */
+/** TLS 1.3 uses SHA-256 for an external PSK that specifies no hash. */
 const CIPHERS = 'TLS_AES_128_GCM_SHA256'
 
-/** A network key (any text, see the key file) as the key of replicas: HKDF-SHA-256, 32 bytes. */
+/** Derives the 32-byte PSK and its identity from a network key, with HKDF-SHA-256. */
 export const pskOf = (networkKey: string): Psk => ({
   identity: `skep-${Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key name v1', 12)).toString('hex')}`,
   key: Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key v1', 32)),
 })
 
-/** The keys of a key file's text: one a line, empty lines apart. Throws when there is none, or too many. */
+/** Parses a key file with one key per line, ignoring blank lines. Throws if it has no keys or too many. */
 export const pskRing = (text: string): readonly Psk[] => {
   const lines = text.split(/\r?\n/).filter((line) => line.trim() !== '')
   if (lines.length === 0) throw new Error('no network key: replicas talk only to those who share one')
@@ -41,31 +39,35 @@ export const pskRing = (text: string): readonly Psk[] => {
 
 const COMMON = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', ciphers: CIPHERS } as const
 
-/** By which key those who dialled us came in, or tried to. */
-const cameBy = new WeakMap<object, string>()
+/** The PSK identity that each incoming connection presented. */
+const presentedIdentities = new WeakMap<object, string>()
 
-/** Identity of the key that a dial came with, whether it is one of ours or not; '': of none. */
-export const cameWith = (socket: object): string => cameBy.get(socket) ?? ''
+/** Returns the PSK identity that a client presented, valid or not, or '' if it presented none. */
+export const presentedIdentity = (socket: object): string => presentedIdentities.get(socket) ?? ''
 
-/** For `tls.createServer`. `keys` is asked at each handshake: a changed file counts from the next one on. */
+/**
+ * Returns options for `tls.createServer`. `keys` is called for each handshake, so that key changes take
+ * effect.
+ */
 export const serverTls = (keys: () => readonly Psk[]): TlsOptions => ({
   ...COMMON,
   secureOptions: constants.SSL_OP_NO_TICKET,
   pskCallback: (socket: TLSSocket, identity: string) => {
-    cameBy.set(socket, identity)
+    presentedIdentities.set(socket, identity)
     return keys().find((k) => k.identity === identity)?.key ?? null
   },
 })
 
-/** Did somebody dial us with one of these keys? Not so, too: by a key that was taken away since. */
-export const cameByKey = (socket: object, keys: readonly Psk[]): boolean => {
-  const identity = cameBy.get(socket)
+/** Returns true if the client presented one of `keys`. False if its key has been removed since. */
+export const presentedValidKey = (socket: object, keys: readonly Psk[]): boolean => {
+  const identity = presentedIdentities.get(socket)
   return identity !== undefined && keys.some((k) => k.identity === identity)
 }
 
 /**
- * For `tls.connect`. No authority is trusted: only the key opens a connection. `name`: of the replica that
- * dials; it goes in the clear, as SNI, so that whoever refuses the key can say whose it is.
+ * Returns options for `tls.connect`. No CA is trusted, so only the key can authenticate the server. `name` is
+ * the dialing replica's. It is sent in plaintext as SNI, so that a server that rejects the key can name the
+ * client.
  */
 export const clientTls = (psk: Psk, name = ''): TlsConnectOptions => ({
   ...COMMON,
@@ -75,8 +77,8 @@ export const clientTls = (psk: Psk, name = ''): TlsConnectOptions => ({
   checkServerIdentity: () => new Error('a certificate is no network key'),
 })
 
-/** True: both sides proved the key. Without it TLS 1.3 would go on by certificate. */
-export const provedKey = (socket: TLSSocket): boolean => socket.isSessionReused()
+/** Returns true if the handshake used the PSK. Otherwise TLS 1.3 has fallen back to certificates. */
+export const usedPsk = (socket: TLSSocket): boolean => socket.isSessionReused()
 
 const KEY_ERRORS = new Set([
   'ERR_SSL_BINDER_DOES_NOT_VERIFY',
@@ -85,7 +87,7 @@ const KEY_ERRORS = new Set([
   'ERR_SSL_NO_SHARED_CIPHER',
 ])
 
-/** Does this error of a handshake, on either side, say that the other side has another key? */
+/** Returns true if a handshake error, on either side, means that the keys differ. */
 export const isWrongKey = (error: unknown): boolean => {
   const code = (error as NodeJS.ErrnoException | null)?.code
   return typeof code === 'string' && (KEY_ERRORS.has(code) || code.endsWith('ALERT_HANDSHAKE_FAILURE'))

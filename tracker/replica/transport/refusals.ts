@@ -1,25 +1,24 @@
-// Connections that were not let in, here or by the other side: for the people who gave a replica the wrong
-// key, or the wrong cluster. Refuses: to remember more than a few, and more than a few from one address. What
-// a stranger calls itself is its own word, and is kept only if a replica could have that name.
+// A bounded list of recently rejected connections, incoming and outgoing, to help diagnose a wrong key or
+// cluster. A client's claimed name is untrusted and is kept only if it is a valid replica name.
 
 import type { RefusedDial } from './transport.ts'
 
-/** Remembered at once, and those of one address. */
-const MOST = 16
-const MOST_OF_ADDRESS = 4
+/** Maximum number of records, in total and per address. */
+const MAX_RECORDS = 16
+const MAX_PER_ADDRESS = 4
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
 const KEY = /^skep-([0-9a-f]{24})$/
 
-type What = Pick<RefusedDial, 'from' | 'sentence'> &
+type RejectedConnection = Pick<RefusedDial, 'from' | 'sentence'> &
   Partial<Pick<RefusedDial, 'outgoing' | 'wrongKey' | 'certificate'>> & {
     readonly name?: string | undefined
-    /** Identity of the key that the dialling side came with (psk.ts). */
+    /** The PSK identity that the client presented (see psk.ts). */
     readonly identity?: string | undefined
   }
 
-export class Refusals {
-  /** Latest last. */
+export class RejectionLog {
+  /** Ordered from oldest to newest. */
   readonly list: RefusedDial[] = []
 
   add(
@@ -31,7 +30,7 @@ export class Refusals {
       outgoing = false,
       wrongKey = false,
       certificate = false,
-    }: What,
+    }: RejectedConnection,
     atMs: number,
   ): void {
     const dial = {
@@ -43,22 +42,22 @@ export class Refusals {
       (Object.keys(dial) as (keyof typeof dial)[]).every((key) => r[key] === dial[key])
     const before = this.take(same)
     this.list.push({ ...dial, count: (before?.count ?? 0) + 1, sinceMs: before?.sinceMs ?? atMs, atMs })
-    const those = this.list.filter((r) => r.from === from)
-    if (those.length > MOST_OF_ADDRESS) this.take((r) => r === those[0])
-    if (this.list.length > MOST) this.list.shift()
+    const matching = this.list.filter((r) => r.from === from)
+    if (matching.length > MAX_PER_ADDRESS) this.take((r) => r === matching[0])
+    if (this.list.length > MAX_RECORDS) this.list.shift()
   }
 
   /**
-   * It was let in after all: with another one of its keys, or because it was given the right one. Whoever
-   * comes by key still has the wrong certificate.
+   * Clears the records of a peer that has now connected. Certificate errors are cleared only if it connected
+   * by certificate.
    */
   settled(from: string, name: string, by: 'key' | 'certificate', outgoing = false): void {
-    const those = (r: RefusedDial): boolean =>
+    const matching = (r: RefusedDial): boolean =>
       (r.wrongKey || (r.certificate && by === 'certificate')) &&
       r.from === from &&
       r.name === name &&
       r.outgoing === outgoing
-    while (this.take(those) !== undefined);
+    while (this.take(matching) !== undefined);
   }
 
   private take(which: (r: RefusedDial) => boolean): RefusedDial | undefined {

@@ -1,49 +1,59 @@
-// What opens a connection between replicas: the network key, or a certificate. A port takes one of the two
-// and never both: where a server has a certificate, TLS goes on by it with whoever has no key, and the key
-// decides nothing any more. So while replicas go from the key to certificates, or back, those have a port of
-// their own, which each replica tells when it greets, and the first port goes on as it was. With certificates
-// alone both ports take those: replicas stay where others know them. Refuses: to decide whom a certificate is
-// for (certificates.ts).
+// Chooses how connections between replicas are authenticated: by network key or by certificate.
+//
+// A port accepts only one method, because a TLS server with a certificate would let clients without the key
+// complete the handshake. During a migration, certificates therefore use a second port, which each replica
+// advertises in its hello. Once certificates are required, both ports accept them, so that addresses do not
+// change.
 
 import { type Pem, rootsOf } from './certificates.ts'
 import type { Psk } from './psk.ts'
 import type { Address } from './transport.ts'
 
 export type Certificates = {
-  /** Of this replica, and who is believed: those in force, asked at each handshake. */
+  /** Returns the active certificate and trusted CAs. Called for each handshake. */
   readonly pem: () => Pem
-  /** Of the listener that takes nothing else; 0: any free one. */
+  /** The certificate-only port. 0 picks a free port. */
   readonly port: number
-  /** How far it lies behind the first port: others are taken to have theirs there until they tell. */
+  /**
+   * Offset of that port from the replica port. Other replicas are assumed to use the same offset until they
+   * advertise their port.
+   */
   readonly distance: number
-  /** The network key opens nothing any more. */
+  /** If true, the network key is no longer accepted. */
   readonly required: boolean
 }
 
-export type Proofs = {
-  /** Network keys in force, the one in use first. Asked at each handshake. */
+export type Credentials = {
+  /** Returns the active network keys, the primary one first. Called for each handshake. */
   readonly keys: () => readonly Psk[]
   readonly certificates?: Certificates | null
 }
 
-/** 'plain' is for measuring only. */
-export type Security = Proofs | 'plain'
+/** 'plain' disables TLS and is only for benchmarks and tests. */
+export type Security = Credentials | 'plain'
 
-/** One way to dial: where, and what is shown there. */
-export type Way = { readonly address: Address; readonly by: Psk | 'certificate' | 'plain' }
+/** A route to dial: an address and an authentication method. */
+export type DialRoute = { readonly address: Address; readonly by: Psk | 'certificate' | 'plain' }
 
 /**
- * All ways to whoever is at `address`, best first. `told`: the port for certificates, as it has said itself;
- * 0: it has said none.
+ * Returns the routes to the replica at `address`, best first. The last argument is its advertised certificate
+ * port, or 0 if there is none.
  */
-export const waysTo = (security: Security, address: Address, told: number): readonly Way[] => {
+export const routesTo = (
+  security: Security,
+  address: Address,
+  advertisedPort: number,
+): readonly DialRoute[] => {
   if (security === 'plain') return [{ address, by: 'plain' }]
   const { keys, certificates } = security
-  const byKey = keys().map((by): Way => ({ address, by }))
+  const byKey = keys().map((by): DialRoute => ({ address, by }))
   if (certificates === undefined || certificates === null) return byKey
-  const certified = (port: number): Way => ({ address: { host: address.host, port }, by: 'certificate' })
+  const certified = (port: number): DialRoute => ({
+    address: { host: address.host, port },
+    by: 'certificate',
+  })
   const here = certified(address.port)
-  const there = told === 0 || told === address.port ? [] : [certified(told)]
+  const there = advertisedPort === 0 || advertisedPort === address.port ? [] : [certified(advertisedPort)]
   if (!certificates.required) return [...there, ...byKey, here]
   const guess = address.port + certificates.distance
   return there.length > 0 || guess === address.port || guess > 65_535
@@ -51,43 +61,40 @@ export const waysTo = (security: Security, address: Address, told: number): read
     : [here, certified(guess)]
 }
 
-/** Why a dial came to nothing. */
+/** The reason why a dial failed. */
 export type DialFailure = {
   readonly sentence: string
-  /** Somebody is there, with another network key. */
+  /** True if the peer is reachable but has another network key. */
   readonly wrongKey: boolean
-  /** Somebody is there, and a certificate is what is wrong or missing. */
+  /** True if the peer is reachable but a certificate is invalid or missing. */
   readonly certificate?: boolean
-  /** This port takes none; another one may. */
+  /** True if this port does not accept certificates, though another may. */
   readonly otherPort?: boolean
 }
 
-/** Of the failures of one round the one that tells more: who is there, rather than that somebody is not. */
-export const moreTelling = (before: DialFailure | null, now: DialFailure): DialFailure =>
+/** Returns the more informative of two failures, preferring authentication errors to unreachability. */
+export const moreInformativeFailure = (before: DialFailure | null, now: DialFailure): DialFailure =>
   before === null || now.wrongKey || now.certificate === true ? now : before
 
-/** Which of the ways to try after the one with this number has failed; -1: none, it is over. */
-export const wayAfter = (ways: readonly Way[], tried: number, failure: DialFailure): number => {
-  const by = ways[tried]?.by
-  return ways.findIndex((way, i) => {
+/** Returns the index of the next route to try after route `tried` has failed, or -1 if there is none. */
+export const nextRoute = (routes: readonly DialRoute[], tried: number, failure: DialFailure): number => {
+  const by = routes[tried]?.by
+  return routes.findIndex((route, i) => {
     if (i <= tried) return false
     if (by === 'certificate')
-      return way.by !== 'certificate' || failure.certificate !== true || failure.otherPort === true
-    return way.by === 'certificate' ? failure.certificate === true : failure.wrongKey
+      return route.by !== 'certificate' || failure.certificate !== true || failure.otherPort === true
+    return route.by === 'certificate' ? failure.certificate === true : failure.wrongKey
   })
 }
 
-/**
- * How long a connection outlives the authority that opened it, where no other one takes its place.
- * Milliseconds.
- */
-export const FORSAKEN_MS = 60_000
+/** Grace period for a connection whose CA is no longer trusted, so that it can be replaced. */
+export const CA_REMOVAL_GRACE_MS = 60_000
 
-/** What opened a connection: identity of a key, or fingerprint of an authority; '': nothing was needed. */
+/** The credential of a connection: a PSK identity or a CA fingerprint. '' for plaintext. */
 export type Proof = string
 
-/** Would it open another one now? */
-export const inForce = (security: Security, proof: Proof): boolean =>
+/** Returns true if the credential is still accepted. */
+export const isCredentialActive = (security: Security, proof: Proof): boolean =>
   security === 'plain' ||
   (security.certificates?.required !== true && security.keys().some((k) => k.identity === proof)) ||
   (security.certificates != null && rootsOf(security.certificates.pem()).has(proof))

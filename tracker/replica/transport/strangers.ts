@@ -1,66 +1,69 @@
-// Connections before they have shown what opens a door: few, few of one address, and for a short time. A
-// newcomer is always let in; where there is no room for it, the oldest of whoever holds most places goes: an
-// honest one needs milliseconds, so that crowds push out themselves. Addresses that have been proved have
-// places of their own, which no other address can take. Refuses: to know what is shown, and to whom.
+// Limits unauthenticated connections in total, per network and in duration. A new connection is always
+// accepted. If the pool is full, the oldest connection of the network with the most connections is evicted.
+// Legitimate clients authenticate within milliseconds, so a flood evicts only itself. Networks that have
+// authenticated before get a separate pool.
 
-export type StrangerLimits = {
-  /** At once, of all addresses that nothing is known of; and as many again of those that are known. */
+export type HandshakeLimits = {
+  /**
+   * Maximum number of connections from unknown networks. Known networks have a separate pool of the same
+   * size.
+   */
   readonly most: number
-  /** At once, of one IPv4 address or IPv6 network (/64). */
+  /** Maximum number of connections from one IPv4 address or IPv6 /64. */
   readonly mostOfNetwork: number
-  /** From the connection to its proof, milliseconds. */
+  /** Time limit for authenticating. */
   readonly forMs: number
 }
 
-/** What is done with a stranger that has to go. */
-export type TurnAway<T> = (stranger: T, why: 'crowded' | 'late') => void
+/** Closes an evicted connection. 'crowded' means that a limit was exceeded, and 'late' that it timed out. */
+export type EvictConnection<T> = (connection: T, reason: 'crowded' | 'late') => void
 
-type Kept = { readonly network: string; readonly known: boolean; readonly timer: NodeJS.Timeout }
+type PendingHandshake = { readonly network: string; readonly known: boolean; readonly timer: NodeJS.Timeout }
 
-export class Strangers<T> {
-  private readonly limits: StrangerLimits
-  private readonly turnAway: TurnAway<T>
+export class HandshakeLimiter<T> {
+  private readonly limits: HandshakeLimits
+  private readonly onEvict: EvictConnection<T>
   private readonly isKnown: (network: string) => boolean
-  /** Oldest first. */
-  private readonly kept = new Map<T, Kept>()
+  /** In insertion order, oldest first. */
+  private readonly pending = new Map<T, PendingHandshake>()
 
-  /** `isKnown`: of a network as `networkOf` writes it. */
-  constructor(limits: StrangerLimits, turnAway: TurnAway<T>, isKnown: (network: string) => boolean) {
+  /** `isKnown` receives a network in the format of `networkOf`. */
+  constructor(limits: HandshakeLimits, onEvict: EvictConnection<T>, isKnown: (network: string) => boolean) {
     this.limits = limits
-    this.turnAway = turnAway
+    this.onEvict = onEvict
     this.isKnown = isKnown
   }
 
   get count(): number {
-    return this.kept.size
+    return this.pending.size
   }
 
-  came(stranger: T, address: string): void {
+  came(connection: T, address: string): void {
     const network = networkOf(address)
     const known = this.isKnown(network)
-    const timer = setTimeout(() => this.away(stranger, 'late'), this.limits.forMs)
+    const timer = setTimeout(() => this.evict(connection, 'late'), this.limits.forMs)
     timer.unref()
-    this.kept.set(stranger, { network, known, timer })
+    this.pending.set(connection, { network, known, timer })
     const { held, inKind } = this.held(known)
-    const heaviest = inKind > this.limits.most ? mostOf(held) : network
+    const heaviest = inKind > this.limits.most ? busiestNetwork(held) : network
     if (inKind <= this.limits.most && held.get(network)! <= this.limits.mostOfNetwork) return
-    for (const [oldest, k] of this.kept)
+    for (const [oldest, k] of this.pending)
       if (k.known === known && k.network === heaviest) {
-        this.away(oldest, 'crowded')
+        this.evict(oldest, 'crowded')
         return
       }
   }
 
-  /** It has proved what it had to, or is gone. */
-  left(stranger: T): void {
-    clearTimeout(this.kept.get(stranger)?.timer)
-    this.kept.delete(stranger)
+  /** Stops tracking a connection that has authenticated or closed. */
+  left(connection: T): void {
+    clearTimeout(this.pending.get(connection)?.timer)
+    this.pending.delete(connection)
   }
 
   private held(known: boolean): { held: Map<string, number>; inKind: number } {
     const held = new Map<string, number>()
     let inKind = 0
-    for (const k of this.kept.values())
+    for (const k of this.pending.values())
       if (k.known === known) {
         held.set(k.network, (held.get(k.network) ?? 0) + 1)
         inKind++
@@ -68,16 +71,16 @@ export class Strangers<T> {
     return { held, inKind }
   }
 
-  private away(stranger: T, why: 'crowded' | 'late'): void {
-    this.left(stranger)
-    this.turnAway(stranger, why)
+  private evict(connection: T, reason: 'crowded' | 'late'): void {
+    this.left(connection)
+    this.onEvict(connection, reason)
   }
 }
 
-const mostOf = (held: ReadonlyMap<string, number>): string =>
-  [...held].reduce((most, each) => (each[1] > most[1] ? each : most), ['', 0] as [string, number])[0]
+const busiestNetwork = (held: ReadonlyMap<string, number>): string =>
+  [...held].reduce((max, each) => (each[1] > max[1] ? each : max), ['', 0] as [string, number])[0]
 
-/** What one person can have many addresses of: an IPv6 network of 64 bits. An IPv4 address is itself. */
+/** Returns the key for per-network limits: the /64 of an IPv6 address, or the IPv4 address itself. */
 export const networkOf = (address: string): string => {
   const mapped = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(address)?.[1]
   if (mapped !== undefined) return mapped
@@ -95,20 +98,20 @@ export const networkOf = (address: string): string => {
     .join(':')}::/64`
 }
 
-/** Networks from which somebody has proved something lately; the one that has not for longest goes first. */
+/** An LRU set of the networks from which a client has recently authenticated. */
 export class KnownNetworks {
-  private readonly most: number
+  private readonly max: number
   private readonly seen = new Set<string>()
 
-  constructor(most: number) {
-    this.most = most
+  constructor(max: number) {
+    this.max = max
   }
 
   proved(address: string): void {
     const network = networkOf(address)
     this.seen.delete(network)
     this.seen.add(network)
-    for (const first of this.seen) if (this.seen.size > this.most) this.seen.delete(first)
+    for (const first of this.seen) if (this.seen.size > this.max) this.seen.delete(first)
   }
 
   has(network: string): boolean {

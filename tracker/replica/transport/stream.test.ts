@@ -1,4 +1,4 @@
-// Snapshots between members: whole and in order, resumed where they broke, never in the way of heartbeats.
+// Tests streams between members: ordering, resumption, backpressure, and independence from heartbeats.
 
 import assert from 'node:assert/strict'
 import { MSG_HEARTBEAT } from '@skep/raft/message.ts'
@@ -8,8 +8,8 @@ import { StreamFailed } from './transport.ts'
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 
-/** Keeps what arrives; `first` chunks are there already. */
-const keeping = (m: TestMember, first = 0): { sink: StreamSink; chunks: Uint8Array[] } => {
+/** Returns a sink that collects chunks and asks to start at chunk `first`. */
+const collectingSink = (m: TestMember, first = 0): { sink: StreamSink; chunks: Uint8Array[] } => {
   const chunks: Uint8Array[] = []
   const sink: StreamSink = {
     first,
@@ -25,7 +25,7 @@ const keeping = (m: TestMember, first = 0): { sink: StreamSink; chunks: Uint8Arr
 
 each('a stream arrives whole, and its end is said by the receiver', () =>
   withMembers([{}, {}], async (a, b) => {
-    const { sink, chunks } = keeping(b!)
+    const { sink, chunks } = collectingSink(b!)
     let begun = ''
     b!.sink = (begin) => {
       begun = `${begin.from} ${begin.group} ${text(begin.head)} ${begin.totalBytes}`
@@ -47,7 +47,7 @@ each('a stream arrives whole, and its end is said by the receiver', () =>
 each('a receiver that is slow holds the sender back, and heartbeats pass by', () =>
   withMembers([{}, {}], async (a, b) => {
     let letGo = (): void => {}
-    const { sink, chunks } = keeping(b!)
+    const { sink, chunks } = collectingSink(b!)
     const held = new Promise<void>((resolve) => {
       letGo = resolve
     })
@@ -69,7 +69,7 @@ each('a receiver that is slow holds the sender back, and heartbeats pass by', ()
       await out.end()
     })()
     await b!.until(() => chunks.length === 1)
-    // Heartbeats go both ways while nothing of the stream does.
+    // Heartbeats flow in both directions while the stream is blocked.
     for (let i = 1; i <= 50; i++) {
       a!.transport.send(0, 2, message(MSG_HEARTBEAT, i))
       await b!.until(() => b!.heard.length === i)
@@ -87,7 +87,7 @@ each('a receiver that is slow holds the sender back, and heartbeats pass by', ()
 
 each('a stream that breaks goes on with the chunk that the receiver asks for', () =>
   withMembers([{}, {}], async (a, b) => {
-    const first = keeping(b!)
+    const first = collectingSink(b!)
     b!.sink = () => first.sink
     const out = a!.transport.openStream(0, 2, new Uint8Array(0), 3)
     await out.write(Buffer.from('a'))
@@ -98,7 +98,7 @@ each('a stream that breaks goes on with the chunk that the receiver asks for', (
     await assert.rejects(out.write(Buffer.from('b')), StreamFailed)
     assert.match(b!.events.at(-1)!, /^broken: cut by a fault/)
     await a!.connected(2)
-    const second = keeping(b!, 1)
+    const second = collectingSink(b!, 1)
     b!.sink = () => second.sink
     const again = a!.transport.openStream(0, 2, new Uint8Array(0), 3)
     assert.equal(await again.first, 1)
@@ -125,7 +125,7 @@ each('a receiver may refuse at the beginning, at a chunk and at the end, and say
       )
     }
     await at('not now')
-    const { sink } = keeping(b!)
+    const { sink } = collectingSink(b!)
     b!.sink = () => ({ ...sink, write: () => Promise.reject(new Error('checksum of chunk 0')) })
     await at('checksum of chunk 0')
     b!.sink = () => ({ ...sink, end: () => Promise.reject(new Error('the last chunk is missing')) })
@@ -135,7 +135,7 @@ each('a receiver may refuse at the beginning, at a chunk and at the end, and say
 
 each('a sender may give up; a member that is unknown or away gets no stream', () =>
   withMembers([{}, {}], async (a, b) => {
-    const { sink } = keeping(b!)
+    const { sink } = collectingSink(b!)
     b!.sink = () => sink
     const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)
     await out.write(new Uint8Array(10))
@@ -151,7 +151,7 @@ each('a sender may give up; a member that is unknown or away gets no stream', ()
 
 each('one member sends four streams at once and no fifth', () =>
   withMembers([{}, {}], async (a, b) => {
-    b!.sink = () => keeping(b!).sink
+    b!.sink = () => collectingSink(b!).sink
     const streams = Array.from({ length: 5 }, () => a!.transport.openStream(0, 2, new Uint8Array(0), 1))
     const results = await Promise.allSettled(streams.map((s) => s.first))
     assert.deepEqual(

@@ -1,6 +1,6 @@
-// Streams over the bulk connection: begin, chunks, end; and the answers, which come back on the same
-// connection. One that breaks is opened again by its owner and goes on with the chunk the receiver asks for.
-// Refuses: chunks out of order, and to read ahead of a receiver that is still at work.
+// Resumable streams over the bulk connection: a begin frame, chunks and an end frame, with acknowledgements
+// on the same connection. The owner reopens a broken stream, which continues at the chunk that the receiver
+// requests. Chunks must arrive in order, and reading pauses while the receiver processes one.
 
 import {
   type Frame,
@@ -19,50 +19,50 @@ import {
   encodeStreamBegin,
   encodeStreamPart,
   MAX_STREAM_HEAD_BYTES,
-  type Refusal,
-  STREAM_ALL_THERE,
-  STREAM_GO_ON,
+  type Rejection,
+  STREAM_COMPLETE,
+  STREAM_CONTINUE,
   STREAM_REFUSED,
 } from './frame-body.ts'
-import type { Pen, PenWire } from './pen.ts'
+import type { FrameSink, FrameWriter } from './pen.ts'
 import type { StreamBegin, StreamOut, StreamSink } from './transport.ts'
 import { StreamFailed } from './transport.ts'
 import type { Wire } from './wire.ts'
 
-/** What it goes over: a connection. */
-export type StreamWire = PenWire & Pick<Wire, 'below'>
+/** The part of a connection that a stream uses. */
+export type StreamWire = FrameSink & Pick<Wire, 'below'>
 
-/** Longest chunk, bytes. */
+/** Maximum size of a chunk. */
 const MAX_CHUNK_BYTES = MAX_FRAME_BYTES - HEADER_BYTES - 8
-/** A sender waits while this much of its chunks has not gone out. */
-const ROOM_BYTES = 1024 * 1024
-/** From one member at once. */
+/** A sender waits while more than this is queued. */
+const HIGH_WATER_BYTES = 1024 * 1024
+/** Maximum number of concurrent streams from one member. */
 const MAX_STREAMS = 4
 
-type Settled<T> = { promise: Promise<T>; resolve: (value: T) => void; reject: (error: Error) => void }
-const settled = <T>(): Settled<T> => {
+type Deferred<T> = { promise: Promise<T>; resolve: (value: T) => void; reject: (error: Error) => void }
+const deferred = <T>(): Deferred<T> => {
   const s = Promise.withResolvers<T>()
-  // Whoever does not look at it has heard of the failure elsewhere.
+  // Avoid an unhandled rejection. Callers that do not await this promise see the failure elsewhere.
   s.promise.catch(() => {})
   return s
 }
 
 type Sending = {
-  readonly first: Settled<number>
-  readonly done: Settled<void>
+  readonly first: Deferred<number>
+  readonly done: Deferred<void>
   failed: StreamFailed | null
 }
 
-/** The streams that go out to one member. `wire`: its bulk connection, null while there is none. */
+/** The outgoing streams to one member. `wire` returns its bulk connection, or null while that is down. */
 export class OutgoingStreams {
-  private readonly pen: Pen
+  private readonly writer: FrameWriter
   private readonly member: number
   private readonly wire: () => StreamWire | null
   private readonly sending = new Map<number, Sending>()
   private numbers = 0
 
-  constructor(pen: Pen, member: number, wire: () => StreamWire | null) {
-    this.pen = pen
+  constructor(writer: FrameWriter, member: number, wire: () => StreamWire | null) {
+    this.writer = writer
     this.member = member
     this.wire = wire
   }
@@ -70,18 +70,18 @@ export class OutgoingStreams {
   open(group: number, head: Uint8Array, totalBytes: number): StreamOut {
     if (head.length > MAX_STREAM_HEAD_BYTES) throw new RangeError(`a stream head of ${head.length} bytes`)
     const stream = ++this.numbers
-    const s: Sending = { first: settled(), done: settled(), failed: null }
+    const s: Sending = { first: deferred(), done: deferred(), failed: null }
     const wire = this.wire()
     this.sending.set(stream, s)
     const begin = encodeStreamBegin(stream, totalBytes)
-    if (wire === null || !this.pen.plain(wire, STREAM_BEGIN, this.member, head, begin, group))
+    if (wire === null || !this.writer.plain(wire, STREAM_BEGIN, this.member, head, begin, group))
       this.fail(stream, new StreamFailed('no connection for bulk'))
     let number = -1
     const part = async (kind: number, body?: Uint8Array): Promise<void> => {
       if (number < 0) number = await s.first.promise
       if (s.failed !== null) throw s.failed
       const prefix = encodeStreamPart(stream, kind === STREAM_CHUNK ? number++ : number)
-      if (wire === null || !this.pen.plain(wire, kind, this.member, body, prefix))
+      if (wire === null || !this.writer.plain(wire, kind, this.member, body, prefix))
         throw this.fail(stream, new StreamFailed('the bulk connection takes nothing'))
     }
     return {
@@ -89,8 +89,8 @@ export class OutgoingStreams {
       write: async (chunk) => {
         if (chunk.length > MAX_CHUNK_BYTES) throw new RangeError(`a chunk of ${chunk.length} bytes`)
         await part(STREAM_CHUNK, chunk)
-        // What may wait at most is far above this: the next push finds room.
-        await wire!.below(ROOM_BYTES).catch(() => {})
+        // This threshold is far below the queue limit, so the next chunk fits.
+        await wire!.below(HIGH_WATER_BYTES).catch(() => {})
         if (s.failed !== null) throw s.failed
       },
       end: async () => {
@@ -98,21 +98,21 @@ export class OutgoingStreams {
         await s.done.promise
       },
       abort: () => {
-        // The receiver hears of it by an end that comes too early.
+        // An end frame with a wrong chunk count signals the abort to the receiver.
         if (wire !== null && this.sending.has(stream))
-          this.pen.plain(wire, STREAM_END, this.member, undefined, encodeStreamPart(stream, 2 ** 32 - 1))
+          this.writer.plain(wire, STREAM_END, this.member, undefined, encodeStreamPart(stream, 2 ** 32 - 1))
         this.fail(stream, new StreamFailed('given up by the sender'))
       },
     }
   }
 
-  /** A STREAM_ACK came. */
+  /** Handles a STREAM_ACK. */
   answered(frame: Frame): void {
     const ack = decodeStreamAck(frame.body)
     const s = ack === null ? undefined : this.sending.get(ack.stream)
     if (ack === null || s === undefined) return
-    if (ack.what === STREAM_GO_ON) s.first.resolve(ack.chunk)
-    else if (ack.what === STREAM_ALL_THERE) {
+    if (ack.what === STREAM_CONTINUE) s.first.resolve(ack.chunk)
+    else if (ack.what === STREAM_COMPLETE) {
       s.done.resolve()
       this.sending.delete(ack.stream)
     } else {
@@ -137,28 +137,29 @@ export class OutgoingStreams {
 
 type Receiving = { readonly sink: StreamSink; next: number }
 
-/** The streams that come in on one connection. */
+/** The incoming streams of one connection. */
 export class IncomingStreams {
-  private readonly pen: Pen
+  private readonly writer: FrameWriter
   private readonly wire: () => StreamWire
   private readonly member: number
-  private readonly begun: (begin: StreamBegin) => StreamSink | Refusal
+  private readonly onBegin: (begin: StreamBegin) => StreamSink | Rejection
   private readonly receiving = new Map<number, Receiving>()
 
   constructor(
-    pen: Pen,
+    writer: FrameWriter,
     wire: () => StreamWire,
     member: number,
-    begun: (begin: StreamBegin) => StreamSink | Refusal,
+    onBegin: (begin: StreamBegin) => StreamSink | Rejection,
   ) {
-    this.pen = pen
+    this.writer = writer
     this.wire = wire
     this.member = member
-    this.begun = begun
+    this.onBegin = onBegin
   }
 
   /**
-   * A frame of a stream. A promise: no further one before it resolves; rejects when the frame is malformed.
+   * Handles a stream frame. If it returns a promise, pass no further frame until that resolves. Throws if the
+   * frame is malformed.
    */
   take(frame: Frame): Promise<void> | undefined {
     if (frame.kind === STREAM_BEGIN) {
@@ -168,7 +169,7 @@ export class IncomingStreams {
     const part = decodeStreamPart(frame.body)
     if (part === null) throw new Error('a part of a stream is malformed')
     const r = this.receiving.get(part.stream)
-    // It was refused; its sender has not heard of that yet.
+    // The stream was rejected, and the sender does not know yet.
     if (r === undefined) return
     if (frame.kind === STREAM_END) return this.end(part.stream, r, part.number)
     if (part.number !== r.next) {
@@ -176,7 +177,7 @@ export class IncomingStreams {
       return
     }
     r.next++
-    return r.sink.write(part.bytes).catch((e: unknown) => this.refuse(part.stream, r, sentenceOf(e)))
+    return r.sink.write(part.bytes).catch((e: unknown) => this.refuse(part.stream, r, messageOf(e)))
   }
 
   broken(reason: string): void {
@@ -189,16 +190,16 @@ export class IncomingStreams {
     if (begin === null) throw new Error('the beginning of a stream is malformed')
     const { stream, totalBytes } = begin
     const head = Uint8Array.from(begin.head)
-    const sink: StreamSink | Refusal =
+    const sink: StreamSink | Rejection =
       this.receiving.size >= MAX_STREAMS
         ? { code: 'too many connections', sentence: `${MAX_STREAMS} streams at once are the most` }
-        : this.begun({ group: frame.group, from: frame.from, head, totalBytes })
+        : this.onBegin({ group: frame.group, from: frame.from, head, totalBytes })
     if ('sentence' in sink) {
-      this.answer(stream, STREAM_REFUSED, 0, sink.sentence)
+      this.sendAck(stream, STREAM_REFUSED, 0, sink.sentence)
       return
     }
     this.receiving.set(stream, { sink, next: sink.first })
-    this.answer(stream, STREAM_GO_ON, sink.first)
+    this.sendAck(stream, STREAM_CONTINUE, sink.first)
   }
 
   private async end(stream: number, r: Receiving, chunks: number): Promise<void> {
@@ -207,23 +208,23 @@ export class IncomingStreams {
     try {
       await r.sink.end()
       this.receiving.delete(stream)
-      this.answer(stream, STREAM_ALL_THERE, r.next)
+      this.sendAck(stream, STREAM_COMPLETE, r.next)
     } catch (error) {
       this.receiving.delete(stream)
-      this.answer(stream, STREAM_REFUSED, 0, sentenceOf(error))
+      this.sendAck(stream, STREAM_REFUSED, 0, messageOf(error))
     }
   }
 
   private refuse(stream: number, r: Receiving, sentence: string): void {
     if (!this.receiving.delete(stream)) return
     r.sink.broken(sentence)
-    this.answer(stream, STREAM_REFUSED, 0, sentence)
+    this.sendAck(stream, STREAM_REFUSED, 0, sentence)
   }
 
-  private answer(stream: number, what: number, chunk: number, sentence = ''): void {
+  private sendAck(stream: number, what: number, chunk: number, sentence = ''): void {
     const body = encodeStreamAck({ stream, what, chunk, sentence })
-    this.pen.plain(this.wire(), STREAM_ACK, this.member, body)
+    this.writer.plain(this.wire(), STREAM_ACK, this.member, body)
   }
 }
 
-const sentenceOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
+const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))

@@ -1,16 +1,16 @@
-// Replicas over TCP: the members to dial, the door for those who dial us, and the beat that finds dead
-// connections. Refuses: to run without the network key, except where somebody measures what the key costs.
+// The TCP transport between replicas. Dials the other members, accepts their connections, and pings to detect
+// dead ones. A network key is required, except in plaintext mode for benchmarks.
 
 import type { AddressInfo, LookupFunction, Server } from 'node:net'
 import { Acceptor } from './accept.ts'
 import { addressText } from './dial.ts'
 import { WireClock } from './echo.ts'
 import { clusterDigest, type Frame } from './frame.ts'
-import type { Refusal } from './frame-body.ts'
-import { PeerWay } from './peer.ts'
-import { Pen } from './pen.ts'
-import { Refusals } from './refusals.ts'
-import type { DialFailure, Security, Way } from './security.ts'
+import type { Rejection } from './frame-body.ts'
+import { PeerConnections } from './peer.ts'
+import { FrameWriter } from './pen.ts'
+import { RejectionLog } from './refusals.ts'
+import type { DialFailure, DialRoute, Security } from './security.ts'
 import type {
   Address,
   ClusterTransport,
@@ -23,44 +23,42 @@ import type {
   StreamOut,
 } from './transport.ts'
 import { StreamFailed } from './transport.ts'
-import { isWho, whoAnswer } from './who.ts'
+import { identityResponse, isIdentityQuery } from './who.ts'
 
 export type TcpOptions = {
   readonly self: Self
-  /** Where others dial us; port 0: any free one. */
+  /** Listen address. Port 0 picks a free port. */
   readonly listen: Address
   readonly security: Security
   readonly receiver: Receiver
-  /** Milliseconds of a monotonic clock. */
+  /** Monotonic clock in milliseconds. */
   readonly now: () => number
-  /** 0 up to 1. */
+  /** Returns a random number in [0, 1). */
   readonly random: () => number
   readonly keepaliveMs: number
-  /** Keepalives without an answer that close a connection. */
+  /** Number of unanswered pings after which a connection is closed. */
   readonly missed: number
-  /**
-   * How long a mere notice of a commit waits for an append that says the same, milliseconds; 0: not at all.
-   */
+  /** How long an empty append is delayed in case a real append replaces it. 0 disables the delay. */
   readonly noticeMs?: number
-  /** Default: the system's look-up, at each dial. */
+  /** DNS resolver, called for each dial. Defaults to the system's. */
   readonly lookup?: LookupFunction
 }
 
-/** Most other members. */
+/** Maximum number of other members. */
 export const MAX_PEERS = 64
 
 export class TcpTransport implements ClusterTransport {
   private readonly o: TcpOptions
   private readonly clock: WireClock
-  private readonly pen: Pen
+  private readonly writer: FrameWriter
   private readonly acceptor: Acceptor
-  private readonly ways = new Map<number, PeerWay>()
-  private readonly refusals = new Refusals()
+  private readonly connections = new Map<number, PeerConnections>()
+  private readonly rejections = new RejectionLog()
   private digest: { high: number; low: number }
-  private beating: ReturnType<typeof setInterval> | undefined
+  private pingTimer: ReturnType<typeof setInterval> | undefined
   private lastBeatMs: number
   private closed = false
-  /** Frames of a member that were not for this cluster. */
+  /** Number of received frames with a wrong cluster ID. */
   strayFrames = 0
 
   constructor(options: TcpOptions) {
@@ -68,65 +66,65 @@ export class TcpTransport implements ClusterTransport {
     if (security !== 'plain' && security.keys().length === 0) throw new Error('no network key')
     this.o = options
     this.clock = new WireClock(now(), random())
-    this.pen = new Pen(self, this.clock, now, receiver)
+    this.writer = new FrameWriter(self, this.clock, now, receiver)
     this.digest = clusterDigest(self.clusterId)
     this.lastBeatMs = now()
     this.acceptor = new Acceptor({
-      ...{ security, refusals: this.refusals },
-      pen: this.pen,
+      ...{ security, refusals: this.rejections },
+      pen: this.writer,
       now,
-      countersOf: (member) => this.ways.get(member)?.counters ?? null,
+      countersOf: (member) => this.connections.get(member)?.counters ?? null,
       whoIs: (member) => {
-        const { name = '', address } = this.ways.get(member)?.peer ?? {}
+        const { name = '', address } = this.connections.get(member)?.peer ?? {}
         return name === '' ? null : { name, host: address!.host }
       },
       deadMs: options.keepaliveMs * (options.missed + 1),
       admit: (hello, rival) => {
-        const cut = this.ways.get(hello.from)?.fault?.cut
+        const cut = this.connections.get(hello.from)?.fault?.cut
         if (cut === 'in' || cut === 'both')
           return { code: 'cut by a fault on request', sentence: 'cut by a fault on request' }
-        const refusal = receiver.admit(hello, rival)
-        if (refusal === null) this.ways.get(hello.from)?.certifies(hello.tlsPort ?? 0)
-        return refusal
+        const rejection = receiver.admit(hello, rival)
+        if (rejection === null) this.connections.get(hello.from)?.certifies(hello.tlsPort ?? 0)
+        return rejection
       },
       started: (member, incarnation, from) => {
         receiver.started(member, incarnation)
-        if (from !== '') this.ways.get(member)?.meet(from)
+        if (from !== '') this.connections.get(member)?.meet(from)
       },
       frame: (frame) => this.frame(frame),
       received: () => receiver.received(),
       turnedAway: (from, sentence) => receiver.turnedAway(from, sentence),
       stream: (begin) => receiver.stream(begin),
       question: async (question) =>
-        isWho(question) ? whoAnswer(this.pen.self) : receiver.question(question),
+        isIdentityQuery(question) ? identityResponse(this.writer.self) : receiver.question(question),
     })
   }
 
-  /** Opens the port; rejects when it cannot. Resolves to where it listens. */
+  /** Starts listening and resolves with the bound address. Rejects if a port cannot be bound. */
   async listen(): Promise<Address> {
     const { listen, security } = this.o
     const [first, second] = this.acceptor.servers
     const port = await listening(first!, listen)
     const tlsPort = security === 'plain' ? undefined : security.certificates?.port
     if (second !== undefined && tlsPort !== undefined)
-      this.pen.tlsPort = await listening(second, { host: listen.host, port: tlsPort })
-    this.beating = setInterval(() => this.beat(), this.o.keepaliveMs)
+      this.writer.tlsPort = await listening(second, { host: listen.host, port: tlsPort })
+    this.pingTimer = setInterval(() => this.beat(), this.o.keepaliveMs)
     return { host: listen.host, port }
   }
 
   async close(): Promise<void> {
     if (this.closed) return
     this.closed = true
-    clearInterval(this.beating)
-    for (const way of this.ways.values()) way.stop('this replica stops')
-    this.ways.clear()
+    clearInterval(this.pingTimer)
+    for (const way of this.connections.values()) way.stop('this replica stops')
+    this.connections.clear()
     await this.acceptor.close()
   }
 
-  /** The cluster was born, or joined. Before `setPeers`. */
+  /** Sets this replica's identity after bootstrap or joining. Call it before `setPeers`. */
   identify(self: Self): void {
     this.digest = clusterDigest(self.clusterId)
-    this.pen.identify(self)
+    this.writer.identify(self)
   }
 
   setPeers(peers: readonly Peer[]): void {
@@ -134,97 +132,105 @@ export class TcpTransport implements ClusterTransport {
     if (peers.length > MAX_PEERS)
       throw new RangeError(`${peers.length} other members; ${MAX_PEERS} are the most`)
     this.acceptor.expect(peers.map((p) => p.address.host))
-    const wanted = new Map(peers.filter((p) => p.id !== this.pen.self.id).map((p) => [p.id, p]))
-    for (const [id, way] of [...this.ways]) {
+    const wanted = new Map(peers.filter((p) => p.id !== this.writer.self.id).map((p) => [p.id, p]))
+    for (const [id, way] of [...this.connections]) {
       const peer = wanted.get(id)
       if (peer === undefined) {
         way.stop('no member any more')
-        this.ways.delete(id)
+        this.connections.delete(id)
         this.acceptor.drop(id, 'no member any more')
       } else if (same(peer, way.peer)) {
         way.moved(peer.elsewhere ?? null)
         wanted.delete(id)
       } else {
         way.stop('it has moved')
-        this.ways.delete(id)
+        this.connections.delete(id)
       }
     }
     for (const peer of wanted.values()) {
       const way = this.way(peer)
-      this.ways.set(peer.id, way)
+      this.connections.set(peer.id, way)
       way.start()
     }
   }
 
   send(group: number, to: number, message: Uint8Array): void {
-    this.ways.get(to)?.raft(group, message)
+    this.connections.get(to)?.raft(group, message)
   }
 
   sendBatch(group: number, to: number, incarnation: number, number: number, section: Uint8Array): boolean {
-    return this.ways.get(to)?.batch(group, incarnation, number, section) ?? false
+    return this.connections.get(to)?.batch(group, incarnation, number, section) ?? false
   }
 
   sendNotice(group: number, to: number, incarnation: number, number: number, verdict: number): void {
-    this.ways.get(to)?.batchNotice(group, incarnation, number, verdict)
+    this.connections.get(to)?.batchNotice(group, incarnation, number, verdict)
   }
 
   keepalive(group: number, to: number, body?: Uint8Array): void {
-    this.ways.get(to)?.keepalive(group, body)
+    this.connections.get(to)?.keepalive(group, body)
   }
 
-  /** Something of a front end for that of another member. False: dropped. */
+  /** Sends a message to another member's front end. Returns false if it was dropped. */
   relay(to: number, body: Uint8Array): boolean {
-    return this.ways.get(to)?.relay(body) ?? false
+    return this.connections.get(to)?.relay(body) ?? false
   }
 
-  /** Members that relays reach now. */
+  /** Returns the members that relay frames can currently reach. */
   relayed(): readonly number[] {
-    return [...this.ways].filter(([, way]) => way.relays).map(([id]) => id)
+    return [...this.connections].filter(([, way]) => way.relays).map(([id]) => id)
   }
 
   flush(): void {
-    this.pen.flush()
+    this.writer.flush()
   }
 
   openStream(group: number, to: number, head: Uint8Array, totalBytes: number): StreamOut {
-    const way = this.ways.get(to)
+    const way = this.connections.get(to)
     if (way === undefined) throw new StreamFailed(`${to} is no other member`)
     return way.streams.open(group, head, totalBytes)
   }
 
-  /** A fault on request between this replica and one other, or null to end it. False: no such member. */
+  /**
+   * Injects a fault between this replica and `member`, or clears it if `fault` is null. Returns false if the
+   * member is unknown.
+   */
   setFault(member: number, fault: Fault | null): boolean {
-    const way = this.ways.get(member)
+    const way = this.connections.get(member)
     if (way === undefined) return false
     way.setFault(fault)
     if (fault?.cut === 'in' || fault?.cut === 'both') this.acceptor.drop(member, 'cut by a fault on request')
     return true
   }
 
-  /** What it has dialled ends: another life of it counts. It dials again, and is judged anew. */
+  /**
+   * Closes a member's incoming connections because their incarnation was superseded. It is checked again if
+   * it redials.
+   */
   turnOut(member: number): void {
     this.acceptor.drop(member, 'another life of this member counts')
   }
 
-  /** Is this life of a member connected? */
+  /** Returns true if this incarnation of the member is connected. */
   isHere(member: number, nonce: string): boolean {
     return this.acceptor.isHere(member, nonce)
   }
 
   status(): readonly PeerStatus[] {
-    return [...this.ways.values()].map((way) => way.status())
+    return [...this.connections.values()].map((way) => way.status())
   }
 
-  /** Who was not let in: by this replica, or this one by others. */
+  /** Recently rejected connections, incoming and outgoing. */
   get refusedDials(): readonly RefusedDial[] {
-    return this.refusals.list
+    return this.rejections.list
   }
 
-  /** Somebody was dialled who has another network key, or a certificate that does not do. */
-  untrusted({ sentence, wrongKey, certificate = false }: DialFailure, way: Way, name: string): void {
+  /**
+   * Records an outgoing connection that failed because of a different network key or a rejected certificate.
+   */
+  untrusted({ sentence, wrongKey, certificate = false }: DialFailure, way: DialRoute, name: string): void {
     const identity = typeof way.by === 'string' ? '' : way.by.identity
     const dial = { from: addressText(way.address), name, identity, sentence }
-    this.refusals.add({ ...dial, outgoing: true, wrongKey, certificate }, this.o.now())
+    this.rejections.add({ ...dial, outgoing: true, wrongKey, certificate }, this.o.now())
   }
 
   private frame(frame: Frame): void {
@@ -233,7 +239,7 @@ export class TcpTransport implements ClusterTransport {
       this.strayFrames++
       return
     }
-    const way = this.ways.get(frame.from)
+    const way = this.connections.get(frame.from)
     const nowMs = now()
     if (way !== undefined) {
       way.heardMs = nowMs
@@ -245,36 +251,37 @@ export class TcpTransport implements ClusterTransport {
 
   private beat(): void {
     const nowMs = this.o.now()
-    const late = nowMs - this.lastBeatMs > 2 * this.o.keepaliveMs
+    const wasPaused = nowMs - this.lastBeatMs > 2 * this.o.keepaliveMs
     this.lastBeatMs = nowMs
-    // A process that stood still has not read yet what would have kept its connections alive.
-    if (late) return
-    for (const way of this.ways.values()) way.beat(nowMs)
+    // After a pause, this process has not yet read the frames that would keep its connections alive, so skip
+    // one check.
+    if (wasPaused) return
+    for (const way of this.connections.values()) way.beat(nowMs)
     this.acceptor.sweep(nowMs)
-    this.pen.flush()
+    this.writer.flush()
   }
 
-  private way(peer: Peer): PeerWay {
+  private way(peer: Peer): PeerConnections {
     const { security, lookup, now, random, keepaliveMs, missed, noticeMs, receiver } = this.o
-    const way: PeerWay = new PeerWay(peer, {
-      pen: this.pen,
+    const way: PeerConnections = new PeerConnections(peer, {
+      pen: this.writer,
       clock: this.clock,
       security,
       lookup,
       now,
       random,
-      // The first keepalive is sent up to one period after the last sign of life.
+      // One extra interval, because the first ping can be up to one interval after the last frame.
       deadMs: keepaliveMs * (missed + 1),
       noticeMs: noticeMs ?? 0,
       up: (channel) => {
         this.acceptor.reached(way.reachedAt(channel))
         const { address, by } = way.wayOf(channel) ?? { address: peer.address, by: 'plain' }
         const what = by === 'certificate' ? by : 'key'
-        this.refusals.settled(addressText(address), peer.name, what, true)
+        this.rejections.settled(addressText(address), peer.name, what, true)
         receiver.up(peer.id, channel)
       },
       down: (channel, reason) => receiver.down(peer.id, channel, reason),
-      refused: (refusal: Refusal) => receiver.refused(peer.id, refusal),
+      refused: (rejection: Rejection) => receiver.refused(peer.id, rejection),
       untrusted: (failure, by) => this.untrusted(failure, by, peer.name),
       changed: () => receiver.changed(peer.id),
     })
@@ -285,7 +292,7 @@ export class TcpTransport implements ClusterTransport {
 const same = (a: Peer, b: Peer): boolean =>
   a.name === b.name && a.address.host === b.address.host && a.address.port === b.address.port
 
-/** Resolves to the port. */
+/** Starts listening and resolves with the bound port. */
 const listening = (server: Server, { host, port }: Address): Promise<number> =>
   new Promise((resolve, reject) => {
     server.once('error', reject)

@@ -1,11 +1,11 @@
-// Members that talk over real sockets and write down what they hear, for tests that wait for events and never
-// for time.
+// Test members that connect over real sockets and record what they receive, so that tests wait for events
+// instead of time.
 
 import { connect } from 'node:net'
 import { test } from 'node:test'
-import { papers } from '../../replica-thread/papers.case.ts'
+import { replicaPem } from '../../replica-thread/papers.case.ts'
 import { clusterDigest, type Frame, HEADER_BYTES, newStamp, RAFT, type Stamp, writeHeader } from './frame.ts'
-import { decodeBatch, decodeNotice, decodeRefusal, type Hello, type Refusal } from './frame-body.ts'
+import { decodeBatch, decodeNotice, decodeRejection, type Hello, type Rejection } from './frame-body.ts'
 import { FrameDecoder } from './frame-decoder.ts'
 import { pskRing } from './psk.ts'
 import type { Security } from './security.ts'
@@ -14,9 +14,9 @@ import {
   type Address,
   CHANNEL_NAMES,
   type Channel,
+  type CompetingIncarnation,
   type Peer,
   type Receiver,
-  type Rival,
   type StreamBegin,
   type StreamSink,
 } from './transport.ts'
@@ -30,19 +30,19 @@ export const ring = (...keys: string[]) => {
   return { keys: () => psks }
 }
 
-/** All that replicas may know each other by. */
+/** The authentication methods under test. */
 const SECURITIES = {
   key: () => ring(KEY),
   certificate: (name: string): Security => {
-    const pem = papers(name)
+    const pem = replicaPem(name)
     return { ...ring(KEY), certificates: { pem: () => pem, port: 0, distance: 0, required: true } }
   },
   plain: (): Security => 'plain',
 }
-/** Of members for which a test does not say it. */
+/** The method used by members whose options do not set one. */
 let by: keyof typeof SECURITIES = 'key'
 
-/** The same test for each of them, one after the other. */
+/** Registers the test once per authentication method. */
 export const each = (name: string, body: () => Promise<void>): void => {
   for (const one of Object.keys(SECURITIES) as (typeof by)[])
     test(`${name} (${one})`, () => {
@@ -51,19 +51,19 @@ export const each = (name: string, body: () => Promise<void>): void => {
     })
 }
 
-/** A raftpb.Message as far as the network looks at it: type, to, from, term, then a marker. */
+/** Returns a minimal raftpb.Message: type, to, from, term and a marker. */
 export const message = (type: number, marker: number, term = 1): Uint8Array =>
   Uint8Array.of(8, type, 16, 2, 24, 1, 32, term, 0x30, marker & 0x7f)
 
 export class TestMember implements Receiver {
   readonly id: number
   readonly transport: TcpTransport
-  /** What was heard and what happened, in words. */
+  /** Text descriptions of the received frames. `events` holds those of other callbacks. */
   heard: string[] = []
   events: string[] = []
   reads = 0
-  admitted: (hello: Hello, rival: Rival | null) => Refusal | null = () => null
-  sink: (begin: StreamBegin) => StreamSink | Refusal = () => ({ code: 'malformed', sentence: 'no' })
+  admitted: (hello: Hello, rival: CompetingIncarnation | null) => Rejection | null = () => null
+  sink: (begin: StreamBegin) => StreamSink | Rejection = () => ({ code: 'malformed', sentence: 'no' })
   answer: (question: Uint8Array) => Promise<Uint8Array> = async (q) => q
   onFrame: (frame: Frame) => void = () => {}
   says: Partial<Stamp> = {}
@@ -80,7 +80,7 @@ export class TestMember implements Receiver {
       now: () => performance.now(),
       random: () => 0.5,
       keepaliveMs: 1000,
-      // However busy the machine is: a connection that is given up takes what waits along.
+      // High enough that a busy machine does not time out a connection and lose its queue.
       missed: 600,
       ...options,
     })
@@ -95,7 +95,7 @@ export class TestMember implements Receiver {
     return { id: this.id, name: `r${this.id}`, address: this.address }
   }
 
-  /** Resolves once `test` holds; looked at after each event. */
+  /** Resolves once `test` returns true. It is checked after each event. */
   async until(test: () => boolean): Promise<void> {
     while (!test()) await new Promise<void>((resolve) => this.waiters.push(resolve))
   }
@@ -110,7 +110,7 @@ export class TestMember implements Receiver {
 
   frame(frame: Frame): void {
     this.onFrame(frame)
-    this.heard.push(`${frame.from}: ${wordsOf(frame)}`)
+    this.heard.push(`${frame.from}: ${describeFrame(frame)}`)
     this.wake()
   }
   received(): void {
@@ -119,7 +119,7 @@ export class TestMember implements Receiver {
   stamp(_group: number, _to: number, stamp: Stamp): void {
     Object.assign(stamp, this.says)
   }
-  admit(hello: Hello, rival: Rival | null): Refusal | null {
+  admit(hello: Hello, rival: CompetingIncarnation | null): Rejection | null {
     return this.admitted(hello, rival)
   }
   up(member: number, channel: Channel): void {
@@ -131,8 +131,8 @@ export class TestMember implements Receiver {
   started(member: number, incarnation: number): void {
     this.note(`started ${member} ${incarnation}`)
   }
-  refused(member: number, refusal: Refusal): void {
-    this.note(`refused by ${member}: ${refusal.code}: ${refusal.sentence}`)
+  refused(member: number, rejection: Rejection): void {
+    this.note(`refused by ${member}: ${rejection.code}: ${rejection.sentence}`)
   }
   changed(_member: number): void {
     this.wake()
@@ -140,7 +140,7 @@ export class TestMember implements Receiver {
   turnedAway(_from: string, sentence: string): void {
     this.note(`turned away: ${sentence}`)
   }
-  stream(begin: StreamBegin): StreamSink | Refusal {
+  stream(begin: StreamBegin): StreamSink | Rejection {
     return this.sink(begin)
   }
   question(question: Uint8Array): Promise<Uint8Array> {
@@ -157,9 +157,10 @@ export class TestMember implements Receiver {
 }
 
 /**
- * A connection made by hand, without TLS: what it sends is up to the test; what comes back is told by kind.
+ * Opens a raw plaintext connection. The test sends frames itself, and `next` returns the kind of each
+ * response.
  */
-export const byHand = async (
+export const rawConnection = async (
   port: number,
 ): Promise<{
   send(kind: number, from: number, to: number, body?: Uint8Array): void
@@ -168,17 +169,17 @@ export const byHand = async (
 }> => {
   const socket = connect(port, '127.0.0.1')
   const decoder = new FrameDecoder(65_536)
-  const came: string[] = []
+  const received: string[] = []
   let wake = (): void => {}
   socket.on('data', (piece: Buffer) => {
     decoder.push(piece)
     for (let f = decoder.next(); f !== null; f = decoder.next())
-      came.push(`${f.kind} ${decodeRefusal(f.body)?.code ?? ''}`.trim())
+      received.push(`${f.kind} ${decodeRejection(f.body)?.code ?? ''}`.trim())
     wake()
   })
   socket.on('error', () => {})
   socket.on('close', () => {
-    came.push('closed')
+    received.push('closed')
     wake()
   })
   await new Promise<void>((resolve) => socket.once('connect', () => resolve()))
@@ -192,17 +193,17 @@ export const byHand = async (
       socket.write(frame)
     },
     next: async () => {
-      while (came.length === 0)
+      while (received.length === 0)
         await new Promise<void>((resolve) => {
           wake = resolve
         })
-      return came.shift()!
+      return received.shift()!
     },
     close: () => void socket.destroy(),
   }
 }
 
-const wordsOf = (frame: Frame): string => {
+const describeFrame = (frame: Frame): string => {
   if (frame.kind === RAFT) return `raft ${frame.group} ${frame.body[1]}/${frame.body[9]}`
   const batch = decodeBatch(frame.body)
   if (batch !== null) return `batch ${batch.incarnation}.${batch.number} ${batch.section.length} bytes`
@@ -213,7 +214,8 @@ const wordsOf = (frame: Frame): string => {
 }
 
 /**
- * Runs `body` with members that know each other, all connected unless `alone`; closes them whatever happens.
+ * Runs `body` with members that are all connected to each other, unless `alone` is set. Always closes them
+ * afterwards.
  */
 export const withMembers = async (
   options: readonly Partial<TcpOptions>[],

@@ -1,5 +1,5 @@
-// Two and three members over real sockets and TLS: what is sent arrives, in order, in few writes, or it is
-// said that it did not.
+// Tests the transport with real sockets and TLS: frames arrive in order and in few writes, and losses are
+// reported.
 
 import assert from 'node:assert/strict'
 import { type AddressInfo, createServer } from 'node:net'
@@ -42,7 +42,7 @@ each('the frames of a turn leave in one write, and are told together', () =>
     assert.equal(after.writes - before.writes, 1)
     assert.equal(after.sentFrames - before.sentFrames, 50)
     assert.equal(b!.reads - reads, 1)
-    // Without a flush as well, when the turn is over.
+    // Frames are also coalesced without an explicit flush.
     a!.transport.send(0, 2, message(MSG_APP, 1))
     a!.transport.send(0, 2, message(MSG_APP, 2))
     await b!.until(() => b!.heard.length === 52)
@@ -84,7 +84,7 @@ each('without a connection Raft messages are dropped and counted, batches refuse
 )
 
 each('what waits has a limit: batches are refused first, then Raft messages dropped', () =>
-  // On a busy machine signs of life wait for seconds behind all this: nobody is to be taken for dead.
+  // On a busy machine, pongs can queue for seconds behind this data, which must not cause a timeout.
   withMembers([{ keepaliveMs: 60_000 }, { keepaliveMs: 60_000 }], async (a, b) => {
     const section = new Uint8Array(1024 * 1024)
     let taken = 0
@@ -99,7 +99,7 @@ each('what waits has a limit: batches are refused first, then Raft messages drop
     }
     assert.equal(sent - 1, 6)
     assert.ok(a!.stateOf(2)!.queuedBytes <= 32 * 1024 * 1024)
-    // A vote is not behind any of that, and all that was taken arrives.
+    // A vote bypasses the queue, and everything that was accepted arrives.
     a!.transport.send(0, 2, message(MSG_VOTE, 1))
     await b!.until(() => b!.heard.length === taken + sent)
     const batches = b!.heard.filter((h) => h.includes('batch'))
@@ -117,7 +117,7 @@ each('relays go to members that know them, and are dropped rather than kept', ()
   })
   return withMembers([at(1, 3), at(2, 3), at(3, 2)], async (a, b, c) => {
     const { transport } = a!
-    // From here on their levels are known.
+    // These frames tell `a` their cluster versions.
     for (const other of [b!, c!]) other.transport.send(0, 1, message(MSG_VOTE, 1))
     await a!.until(() => a!.heard.length === 2)
     assert.deepEqual(transport.relayed(), [2])
@@ -131,7 +131,7 @@ each('relays go to members that know them, and are dropped rather than kept', ()
     assert.equal(got, 60_000)
     let sent = 0
     while (transport.relay(2, new Uint8Array(60_000))) sent++
-    // The one before may still be on its way out.
+    // The previous frame may still be queued.
     assert(sent === 3 || sent === 4, `${sent} wait: no more than 256 KiB may`)
   })
 })
@@ -161,7 +161,7 @@ each('a member that dies is reported, and met again when it is back, at its new 
 )
 
 each('a member that gives no sign of life is left, and dialled again', async () => {
-  // Welcomes whoever comes, then says nothing.
+  // A server that sends WELCOME and then nothing.
   const mute = createServer((socket) => {
     const frame = new Uint8Array(HEADER_BYTES)
     const head = {
@@ -221,7 +221,7 @@ each('stamps travel: term, lease, commit, readiness, and the echo in our own clo
     b!.transport.keepalive(0, 1)
     await a!.until(() => a!.heard.length === 1)
     assert.ok(echoMs > before - 0.001 && echoMs <= after, `${before} ${echoMs} ${after}`)
-    // A time that we never sent is none of ours.
+    // An echo of a timestamp that was never sent is invalid.
     b!.says = { echoUs: 5 }
     b!.transport.keepalive(0, 1)
     await a!.until(() => a!.heard.length === 2)
@@ -239,7 +239,7 @@ each('a mere notice of a commit waits for the next append and leaves with it, on
     a!.transport.send(0, 2, append)
     await b!.until(() => b!.heard.length === 2)
     assert.deepEqual(b!.heard, ['1: raft 0 4/9', '1: raft 0 3/3'])
-    // With no append to follow it goes alone.
+    // Without a following append, it is sent after the delay.
     b!.transport.send(0, 1, message(MSG_APP, 4))
     await a!.until(() => a!.heard.length === 1)
     assert.deepEqual(a!.heard, ['2: raft 0 3/4'])
@@ -261,7 +261,7 @@ each('a member that moves is dialled at its new address; one that is gone is let
       a!.transport.setPeers([])
       assert.deepEqual(a!.transport.status(), [])
       await moved.until(() => moved.events.some((e) => e.startsWith('down 1')))
-      // It is a member again, under the same incarnation: its newer dials count.
+      // When it is added again with the same incarnation, its newer dials are accepted.
       a!.transport.setPeers([moved.peer])
       await a!.connected(2)
       await moved.connected(1)
@@ -313,7 +313,7 @@ each('a member whose name still leads elsewhere is dialled where it came from', 
   withMembers(
     [{}, {}],
     async (a, b) => {
-      // Nobody listens there, as with the address that a pod had before.
+      // Nothing listens there, as with a pod's previous address.
       a!.transport.setPeers([{ ...b!.peer, address: { host: '127.0.0.9', port: b!.address.port } }])
       await a!.until(() => a!.stateOf(2)!.lastError.startsWith('nobody listens at 127.0.0.9'))
       b!.transport.setPeers([a!.peer])
@@ -329,7 +329,7 @@ each('where a member was met somebody else may listen: its name counts then', ()
   withMembers(
     [{}, {}, {}],
     async (a, _, c) => {
-      // The member comes from an address at which, on its port, c listens.
+      // The member connects from an IP address at which `c` listens on the same port.
       const host = '127.0.0.2'
       const other = new TestMember(2, { listen: { host, port: c!.address.port } })
       await other.open()

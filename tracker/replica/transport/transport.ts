@@ -1,25 +1,24 @@
-// What the loop, the lease and the batches need of a network. The real one is tcp.ts; the simulator has its
-// own. Refuses: guarantees that Raft does not ask for. Raft messages may be lost, repeated and reordered;
-// batches keep their order on one connection, and are never lost without a word: either `sendBatch` says no,
-// or `down` says that what was sent may not have arrived.
+// The transport interfaces between replicas, implemented by tcp.ts and by the simulator. Raft messages may be
+// lost, duplicated and reordered. Batches keep their order on a connection and are never lost silently:
+// either `sendBatch` returns false or `down` is called.
 
 import type { Frame, Stamp } from './frame.ts'
-import type { Hello, Life, Refusal } from './frame-body.ts'
+import type { Hello, IncarnationInfo, Rejection } from './frame-body.ts'
 
-/** All that the loop asks for. */
+/** The minimal transport that the Raft loop needs. */
 export interface Transport {
   /**
-   * A Raft message for one member. The bytes are a view: copied before this returns. Dropped when the way is
-   * clogged.
+   * Sends a Raft message to one member. The bytes are copied before this returns. The message is dropped
+   * under backpressure.
    */
   send(group: number, to: number, message: Uint8Array): void
 }
 
-/** Heartbeats, votes, keepalives: small, never behind anything large. */
+/** Channel for heartbeats, votes and keepalives, which must not queue behind large frames. */
 export const CONTROL = 0
-/** Appends and their answers; batches and what became of them. */
+/** Channel for appends, batches and their responses. */
 export const APPENDS = 1
-/** Snapshots. */
+/** Channel for snapshots and relay frames. */
 export const BULK = 2
 export const CHANNELS = [CONTROL, APPENDS, BULK] as const
 export type Channel = (typeof CHANNELS)[number]
@@ -31,107 +30,117 @@ export type Peer = {
   readonly id: number
   readonly name: string
   readonly address: Address
-  /** It may be there as well: dialled in turn with `address`. */
+  /** An alternative address, dialed alternately with `address`. */
   readonly elsewhere?: Address
 }
 
-/** Who this replica is. `clusterId` is empty before there is a cluster: then only questions are answered. */
+/** This replica's identity. `clusterId` is '' before bootstrap, when only queries are served. */
 export type Self = {
   readonly clusterId: string
   readonly id: number
   readonly name: string
-  /** Where others dial it, `host:port`: told to those who have not heard of it. */
+  /** The advertised `host:port`, for members that do not know this replica yet. */
   readonly address?: string
   readonly level: number
-  /** Counts the starts of this replica, synced before use. */
+  /** Number of starts of this replica, persisted before use. */
   readonly incarnation: number
-  /** Of this start; absent while there is no member. */
-  readonly life?: Life
+  /** Details of this incarnation. Absent until the replica is a member. */
+  readonly life?: IncarnationInfo
 }
 
-/** Another life of a member that dials is connected here; `alive`: it has answered since. */
-export type Rival = { readonly alive: boolean }
+/**
+ * Another connected incarnation of a connecting member. `alive` is true if it has responded since the new one
+ * connected.
+ */
+export type CompetingIncarnation = { readonly alive: boolean }
 
 /**
- * What the network tells its owner. Called from the network's own turns, never from within a call of the
- * owner.
+ * Callbacks from the transport to its owner. Except for `stamp`, they are never called from within the
+ * owner's own calls.
  */
 export interface Receiver {
-  /** RAFT, BATCH, NOTICE or KEEPALIVE of a member for this group. Valid only during the call. */
+  /**
+   * Delivers a member's frame, such as RAFT, BATCH, NOTICE or KEEPALIVE. It is valid only during the call.
+   */
   frame(frame: Frame): void
-  /** Those of one read are all told: a good moment to take a turn. */
+  /** Called after all frames of one read are delivered, which is a good time to run the loop. */
   received(): void
   /**
-   * Fills in what this replica says of itself in a frame that is being written. Called from within `send` and
-   * its like.
+   * Fills in this replica's Raft state for an outgoing frame. Called synchronously from `send` and similar
+   * methods.
    */
   stamp(group: number, to: number, stamp: Stamp): void
   /**
-   * A member (`from`) dials us: null to let it in, or why not. Its cluster and the addressee are right
-   * already. `rival`: another life of it that it would displace.
+   * Decides whether to admit a connecting member. Returns the rejection, or null to accept. Cluster ID and
+   * recipient are already verified. `rival` is the incarnation that it would displace, if any.
    */
-  admit(hello: Hello, rival: Rival | null): Refusal | null
-  /** What is sent on this channel arrives from now on. On APPENDS: batches that are not resolved go again. */
+  admit(hello: Hello, rival: CompetingIncarnation | null): Rejection | null
+  /** Called when a channel is connected. For APPENDS, unresolved batches must be resent. */
   up(member: number, channel: Channel): void
-  /** What was sent on this channel may not have arrived. */
+  /** Called when a channel is disconnected. Frames sent on it may have been lost. */
   down(member: number, channel: Channel, reason: string): void
-  /** The member's first connection since its last start: echoes of its former times mean nothing. */
+  /**
+   * Called on a member's first connection since it started. Its earlier timestamps must no longer be echoed.
+   */
   started(member: number, incarnation: number): void
-  /** A member has said no: say, that this replica was removed. Repeated at each dial. */
-  refused(member: number, refusal: Refusal): void
-  /** The way to a member is another than before: `status` tells. */
+  /** Called each time a member rejects this replica's dial, for example because this replica was removed. */
+  refused(member: number, refusal: Rejection): void
+  /** Called when the state of the connection to a member changes. See `status`. */
   changed(member: number): void
-  /** Somebody who wanted to come in was not let in. */
+  /** Called when an incoming connection is rejected. */
   turnedAway(from: string, sentence: string): void
-  /** Somebody sends a snapshot: where its chunks go, or why it is not wanted. */
-  stream(begin: StreamBegin): StreamSink | Refusal
-  /** A question of somebody who was let in, but need not be a member; the answer goes back. */
+  /** Called for an incoming snapshot stream. Returns its sink or a rejection. */
+  stream(begin: StreamBegin): StreamSink | Rejection
+  /** Handles a query from an authenticated client, which need not be a member. Resolves with the response. */
   question(question: Uint8Array): Promise<Uint8Array>
 }
 
 export type StreamBegin = {
   readonly group: number
   readonly from: number
-  /** What the stream is: opaque to the network. A copy. */
+  /** A copy of the stream's description, which is opaque to the transport. */
   readonly head: Uint8Array
-  /** Whole size as far as known beforehand, bytes. */
+  /** Estimated total size. */
   readonly totalBytes: number
 }
 
 /**
- * The receiving end of a stream, made by its owner. Only `broken` is called while a promise of it is pending.
+ * The receiving end of a stream, provided by the owner. While one of its promises is pending, only `broken`
+ * may be called.
  */
 export interface StreamSink {
-  /** Chunks that are there already, from an earlier attempt: the stream goes on with this number. */
+  /** Number of the first chunk needed. Earlier ones were received in a previous attempt. */
   readonly first: number
   /**
-   * The next chunk, valid until the promise resolves. Nothing more is read meanwhile. Rejects: the stream is
-   * refused.
+   * Receives the next chunk, which is valid until the promise resolves. Reading pauses meanwhile. Rejecting
+   * the promise rejects the stream.
    */
   write(chunk: Uint8Array): Promise<void>
-  /** All chunks were written. Resolves when they are safe. Rejects: refused. */
+  /**
+   * Called after the last chunk. Resolves when the data is durable. Rejecting the promise rejects the stream.
+   */
   end(): Promise<void>
-  /** It ended early; the sender may come back. */
+  /** Called if the stream ends early. The sender may resume it. */
   broken(reason: string): void
 }
 
 /** The sending end of a stream. */
 export interface StreamOut {
-  /** With which chunk to begin; earlier ones are there already. Rejects with StreamFailed. */
+  /** Number of the first chunk that the receiver needs. Rejects with StreamFailed. */
   readonly first: Promise<number>
   /**
-   * Sends the next chunk (copied before `first` or this resolves); resolves when there is room for another.
-   * Rejects with StreamFailed.
+   * Sends the next chunk, which is copied before the promise resolves. Resolves when there is room for
+   * another. Rejects with StreamFailed.
    */
   write(chunk: Uint8Array): Promise<void>
-  /** Resolves when the receiver says that it has all of it, safely. Rejects with StreamFailed. */
+  /** Resolves when the receiver confirms that all data is durable. Rejects with StreamFailed. */
   end(): Promise<void>
   abort(): void
 }
 
 /**
- * A stream came to nothing. `refused`: the receiver does not want it; else the way broke: open it again
- * later.
+ * A stream failed. If `refused` is true, the receiver rejected it. Otherwise the connection broke and the
+ * stream can be reopened.
  */
 export class StreamFailed extends Error {
   override readonly name = 'StreamFailed'
@@ -142,15 +151,15 @@ export class StreamFailed extends Error {
   }
 }
 
-/** A fault on request, between this replica and one other. It ends by itself. */
+/** An injected network fault between this replica and one other. It expires on its own. */
 export type Fault = {
-  /** No connection: that we dial, that the other dials, or neither. */
+  /** Blocks outgoing connections, incoming connections, or both. */
   readonly cut?: 'out' | 'in' | 'both'
-  /** Everything that we send is written this much later, in order. Milliseconds. */
+  /** Delays all outgoing frames, preserving their order. */
   readonly delayMs?: number
-  /** Share of the Raft messages and keepalives that we send which vanish: 0 to 1. */
+  /** Fraction of outgoing Raft messages and keepalives to drop, from 0 to 1. */
   readonly loss?: number
-  /** When it heals, milliseconds of the clock that the network was given. */
+  /** Expiry time on the transport's clock. */
   readonly untilMs: number
 }
 
@@ -160,68 +169,67 @@ export type PeerStatus = {
   readonly id: number
   readonly name: string
   readonly address: string
-  /** connected: all channels are up; connecting: some are. */
+  /** 'connected' means that all channels are up, and 'connecting' that some are. */
   readonly state: PeerState
-  /** A sentence for people: `refused: wrong network key`, with what to do. */
+  /** Human-readable state, such as `refused: wrong network key`, with advice where possible. */
   readonly detail: string
   readonly lastError: string
-  /** Of the control channel; null: not measured yet. */
+  /** Round-trip time of the control channel, or null if it is not measured yet. */
   readonly rttMs: number | null
-  /** Behaviour level that its last frame told; 0: nothing heard yet. */
+  /** The highest cluster version that the peer supports, or 0 if it has not been heard from. */
   readonly level: number
-  /** Since anything of it arrived, milliseconds; null: nothing yet. */
+  /** Time since its last frame, or null if there was none. */
   readonly heardMsAgo: number | null
   readonly queuedBytes: number
   readonly droppedFrames: number
   readonly refusedBatches: number
   readonly sentFrames: number
   readonly sentBytes: number
-  /** Writes to sockets: frames of one turn share one. */
+  /** Number of socket writes. The frames of one loop iteration share a write. */
   readonly writes: number
   readonly receivedFrames: number
   readonly receivedBytes: number
   readonly connects: number
 }
 
-/** Dials that were refused, here or (`outgoing`) over there. */
+/** A record of rejected connections, either incoming or `outgoing`. */
 export type RefusedDial = {
-  /** IP address of who dialled; `host:port` of who was dialled. */
+  /** The client's IP address, or the dialed `host:port` if `outgoing`. */
   readonly from: string
   readonly outgoing: boolean
-  /** What the other side is called, by its own word as long as it has not proved the key; '': not known. */
+  /** The other side's name, which is unverified if it did not authenticate, or '' if unknown. */
   readonly name: string
-  /** Name of the network key that the dialling side came with; '': none, or not known. */
+  /** Name of the network key that the dialing side presented, or '' if none or unknown. */
   readonly key: string
   readonly wrongKey: boolean
-  /** A certificate is what was wrong, or missing. */
+  /** True if a certificate was invalid or missing. */
   readonly certificate: boolean
   readonly sentence: string
-  /** So often since `sinceMs`; the last time at `atMs`. */
+  /** Number of occurrences between `sinceMs` and the latest one at `atMs`. */
   readonly count: number
   readonly sinceMs: number
   readonly atMs: number
 }
 
 export interface ClusterTransport extends Transport {
-  /**
-   * A numbered batch for the leader of the current term. False: it was not sent, and will not be; try again
-   * later.
-   */
+  /** Sends a numbered batch to the current leader. Returns false if it was not sent and must be retried. */
   sendBatch(group: number, to: number, incarnation: number, number: number, section: Uint8Array): boolean
-  /** What a leader did with a batch of `to` (NOTICE_REFUSED, NOTICE_TAKEN). Lost only with its connection. */
+  /**
+   * Sends the leader's verdict on a batch from `to` (NOTICE_REFUSED or NOTICE_TAKEN). It can be lost if the
+   * connection fails.
+   */
   sendNotice(group: number, to: number, incarnation: number, number: number, verdict: number): void
   /**
-   * Time, echo, lease and commit alone, when nothing else carries them; `body`: opaque here, and lost as
-   * easily.
+   * Sends a frame with only timestamps, lease and commit index, and an optional opaque `body`. It may be
+   * dropped.
    */
   keepalive(group: number, to: number, body?: Uint8Array): void
   /**
-   * Ends a turn: what was sent in it goes out, in one write a channel. Without it the same happens a moment
-   * later.
+   * Sends all queued frames, with one write per channel. Without this call they are flushed in a microtask.
    */
   flush(): void
   openStream(group: number, to: number, head: Uint8Array, totalBytes: number): StreamOut
-  /** The other members, whole. Those that are gone are let go, new ones dialled. */
+  /** Sets the complete list of other members. Disconnects removed ones and dials new ones. */
   setPeers(peers: readonly Peer[]): void
   status(): readonly PeerStatus[]
 }

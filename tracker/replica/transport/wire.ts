@@ -1,15 +1,15 @@
-// One connection as frames: joined writes out, frames in, an account of both. Used alike by who dialled and
-// who was dialled. Refuses: to know what a frame says, and to reconnect.
+// A framed connection over one socket, with coalesced writes, frame decoding and traffic counters. Both the
+// dialing and the accepting side use it.
 
 import type { Socket } from 'node:net'
 import type { Frame, Head, Stamp } from './frame.ts'
 import { FrameDecoder } from './frame-decoder.ts'
-import { Outbox, type Turn } from './outbox.ts'
+import { type CoalescedWrite, Outbox } from './outbox.ts'
 
-/** Longest body before it is known who is there, bytes. */
-export const STRANGER_BODY_BYTES = 64 * 1024
+/** Maximum body size before the other side has identified itself. */
+export const MAX_HANDSHAKE_BODY_BYTES = 64 * 1024
 
-/** Of one member, over all its connections. */
+/** Traffic counters of one member, over all its connections. */
 export type Counters = {
   sentFrames: number
   sentBytes: number
@@ -27,11 +27,14 @@ export const newCounters = (): Counters => ({
 })
 
 export type WireEvents = {
-  /** A promise: nothing more is read before it resolves. A rejection closes the connection. */
+  /**
+   * Handles a frame. If it returns a promise, reading pauses until that resolves, and a rejection closes the
+   * connection.
+   */
   readonly frame: (frame: Frame) => Promise<void> | undefined
-  /** All frames of one read are told. */
+  /** Called after all frames of one read are delivered. */
   readonly read?: () => void
-  /** Once, whoever closed it. */
+  /** Called exactly once, whichever side closes. */
   readonly closed: (reason: string) => void
 }
 
@@ -40,20 +43,20 @@ type Waiter = { readonly below: number; readonly resolve: () => void; readonly r
 export class Wire {
   readonly socket: Socket
   counters: Counters
-  /** Clock of the last frame in, and of the last buffer that the socket passed on. */
+  /** Time of the last received data. `passedMs` is that of the last completed write. */
   heardMs: number
   passedMs: number
-  /** Faults on request: everything is written this much later. */
+  /** Injected delay for all writes. */
   delayMs = 0
   private readonly outbox: Outbox
-  private readonly decoder = new FrameDecoder(STRANGER_BODY_BYTES)
+  private readonly decoder = new FrameDecoder(MAX_HANDSHAKE_BODY_BYTES)
   private readonly events: WireEvents
   private readonly now: () => number
-  private readonly delayed: Turn[] = []
+  private readonly delayed: CoalescedWrite[] = []
   private readonly waiters: Waiter[] = []
   private open = true
   private finishing = false
-  private reading = false
+  private paused = false
   private reason = ''
 
   constructor(socket: Socket, limitBytes: number, counters: Counters, now: () => number, events: WireEvents) {
@@ -74,45 +77,45 @@ export class Wire {
     return this.outbox.queuedBytes
   }
 
-  /** True while a frame is being worked off and nothing more is read. */
+  /** True while reading is paused for a frame handler. */
   get holdsReading(): boolean {
-    return this.reading
+    return this.paused
   }
 
-  /** Who is there is known now: frames may be this long. */
+  /** Raises the maximum body size once the other side has identified itself. */
   allow(bodyBytes: number): void {
     this.decoder.maxBodyBytes = bodyBytes
   }
 
-  /** False: closed, or the limit of what may wait is reached. Leaves with the next `flush`. */
+  /** Queues a frame for the next `flush`. Returns false if the connection is closed or the queue is full. */
   push(head: Head, stamp: Stamp, body: Uint8Array, prefix?: Uint8Array): boolean {
     return this.open && this.outbox.push(head, stamp, body, prefix)
   }
 
   flush(): void {
     if (!this.open) return
-    const turn = this.outbox.take()
-    if (turn === null) return
-    if (this.delayMs === 0 && this.delayed.length === 0) this.write(turn)
-    else this.hinder(turn)
+    const batch = this.outbox.take()
+    if (batch === null) return
+    if (this.delayMs === 0 && this.delayed.length === 0) this.write(batch)
+    else this.writeDelayed(batch)
   }
 
-  private hinder(turn: Turn): void {
-    this.delayed.push(turn)
+  private writeDelayed(batch: CoalescedWrite): void {
+    this.delayed.push(batch)
     setTimeout(() => {
       const due = this.delayed.shift()
       if (due !== undefined && this.open) this.write(due)
     }, this.delayMs)
   }
 
-  /** Resolves when fewer than `bytes` wait to be passed on; rejects when the connection closes. */
+  /** Resolves when fewer than `bytes` are queued. Rejects if the connection closes. */
   below(bytes: number): Promise<void> {
     if (!this.open) return Promise.reject(new Error(this.reason))
     if (this.queuedBytes < bytes) return Promise.resolve()
     return new Promise((resolve, reject) => this.waiters.push({ below: bytes, resolve, reject }))
   }
 
-  /** Nothing of what waits is sent any more. */
+  /** Closes the connection and discards queued frames. */
   close(reason: string): void {
     if (!this.open) return
     this.open = false
@@ -122,7 +125,7 @@ export class Wire {
     this.events.closed(reason)
   }
 
-  /** Sends what waits, then closes. What still comes in is nobody's. */
+  /** Sends the queued frames, then closes. Further input is ignored. */
   finish(reason: string): void {
     if (!this.open) return
     this.finishing = true
@@ -130,12 +133,12 @@ export class Wire {
     this.socket.end(() => this.close(reason))
   }
 
-  private write(turn: Turn): void {
+  private write(batch: CoalescedWrite): void {
     this.counters.writes++
-    this.counters.sentFrames += turn.frames
-    this.counters.sentBytes += turn.bytes.length
-    this.socket.write(turn.bytes, () => {
-      this.outbox.written(turn)
+    this.counters.sentFrames += batch.frames
+    this.counters.sentBytes += batch.bytes.length
+    this.socket.write(batch.bytes, () => {
+      this.outbox.written(batch)
       this.passedMs = this.now()
       if (!this.open) return
       this.flush()
@@ -159,7 +162,7 @@ export class Wire {
       this.counters.receivedFrames++
       const work = this.events.frame(f)
       if (work !== undefined) {
-        void this.hold(work)
+        void this.pauseDuring(work)
         return
       }
       if (!this.open || this.finishing) return
@@ -168,19 +171,19 @@ export class Wire {
     else this.events.read?.()
   }
 
-  /** Reads nothing while `work` lasts: what comes too fast waits at the sender. */
-  private async hold(work: Promise<void>): Promise<void> {
+  /** Pauses reading until `work` settles, which applies backpressure to the sender. */
+  private async pauseDuring(work: Promise<void>): Promise<void> {
     this.socket.pause()
-    this.reading = true
+    this.paused = true
     try {
       await work
     } catch (error) {
       this.close(error instanceof Error ? error.message : String(error))
     }
-    this.reading = false
+    this.paused = false
     if (!this.open || this.finishing) return
     this.heardMs = this.now()
     this.drain()
-    if (!this.reading) this.socket.resume()
+    if (!this.paused) this.socket.resume()
   }
 }

@@ -1,27 +1,29 @@
-// The addresses of the interface that are listened on, told to the program there, and again when one comes or
-// goes. Refuses: addresses of other interfaces, whose frames come by another way or with another tag.
+// Keeps the XDP program's map of listening addresses in sync with the interface's addresses. Addresses of
+// other interfaces are left out, because their frames arrive on another path or with another VLAN tag.
 
 import { readlinkSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { basename } from 'node:path'
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
 import { deleteEntry, setEntry } from '../../native/bpf.ts'
-import type { XdpPlace } from './attach.ts'
+import type { XdpAttachment } from './attach.ts'
 import { ADDRESS_BYTES } from './program.ts'
 
 export class Addresses {
-  private readonly place: XdpPlace
+  private readonly attachment: XdpAttachment
   private readonly hosts: readonly string[]
   private readonly names: readonly string[]
   private readonly known = new Map<string, Uint8Array>()
 
-  constructor(place: XdpPlace, hosts: readonly string[]) {
-    this.place = place
+  constructor(attachment: XdpAttachment, hosts: readonly string[]) {
+    this.attachment = attachment
     this.hosts = hosts
-    this.names = [place.interface, masterOf(place.interface)]
+    this.names = [attachment.interface, masterOf(attachment.interface)]
   }
 
-  /** Compares, and tells the program what has changed. Throws where the kernel refuses that. */
+  /**
+   * Updates the map with the addresses that were added or removed. Throws if the kernel rejects an update.
+   */
   look(): void {
     const { known, hosts } = this
     const all = networkInterfaces()
@@ -31,18 +33,21 @@ export class Addresses {
         now.set(address, keyOf(address))
     for (const [address, key] of known)
       if (!now.has(address)) {
-        deleteEntry(this.place.addresses, key)
+        deleteEntry(this.attachment.addresses, key)
         known.delete(address)
       }
     for (const [address, key] of now)
       if (!known.has(address)) {
-        setEntry(this.place.addresses, key, new Uint32Array([1]))
+        setEntry(this.attachment.addresses, key, new Uint32Array([1]))
         known.set(address, key)
       }
   }
 }
 
-/** A bridge or bond has the addresses of its ports; '': it is none. */
+/**
+ * Returns the bridge or bond that the interface belongs to, which holds its addresses, or '' if there is
+ * none.
+ */
 function masterOf(name: string): string {
   try {
     return basename(readlinkSync(`/sys/class/net/${name}/master`))
@@ -51,7 +56,7 @@ function masterOf(name: string): string {
   }
 }
 
-/** 16 bytes; IPv4 mapped. */
+/** Returns the 16-byte map key of an address. IPv4 addresses are IPv4-mapped. */
 function keyOf(address: string): Uint8Array {
   const key = new Uint8Array(ADDRESS_BYTES)
   const four = parseIPv4(address)

@@ -1,5 +1,6 @@
-// What needs rights: the program at an interface, and a bare AF_XDP socket for each of its queues. Refuses:
-// to do half of it: whatever fails closes what was opened, and the ordinary sockets go on alone.
+// The privileged part of the AF_XDP setup: attaches the XDP program to an interface and creates an
+// unconfigured AF_XDP socket per queue. On any failure it closes everything that it opened, and the regular
+// sockets serve all traffic.
 
 import { existsSync, readdirSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
@@ -14,44 +15,49 @@ import {
   XSKMAP,
 } from '../../native/bpf.ts'
 import { close, errorName, interfaceIndex, socket } from '../../native/libc.ts'
-import { NETWORKS_MOST } from '../../swarm/layout.ts'
+import { MAX_DENIED_NETWORKS } from '../../swarm/layout.ts'
 import {
   ADDRESS_BYTES,
   DROPS_BYTES,
+  MAX_QUEUES,
   type Maps,
   NETWORK_KEY_BYTES,
-  QUEUES_MOST,
   redirectProgram,
 } from './program.ts'
 
 const AF_XDP = 44
 const SOCK_RAW = 3
 const SOCK_CLOEXEC = 0o2000000
-/** Who runs the program (XDP_FLAGS_DRV_MODE, XDP_FLAGS_SKB_MODE). */
+/** XDP_FLAGS_DRV_MODE and XDP_FLAGS_SKB_MODE. */
 const [IN_DRIVER, GENERIC] = [4, 2]
-/** Addresses of this machine that are listened on. */
-const ADDRESSES_MOST = 4096
+/** Maximum number of local listening addresses. */
+const MAX_ADDRESSES = 4096
 
-/** Descriptors, good for any thread of the process and for a program that it becomes. */
-export type XdpPlace = Maps & {
+/**
+ * The file descriptors of an attached program. They are valid in every thread, and can be inherited across
+ * exec.
+ */
+export type XdpAttachment = Maps & {
   readonly interface: string
   readonly index: number
   readonly port: number
-  /** Holds the program at the interface. */
+  /** The BPF link that keeps the program attached. */
   readonly link: number
-  /** Bare sockets, by queue. */
+  /** Unconfigured AF_XDP sockets, by queue. */
   readonly sockets: readonly number[]
-  /** The interface's driver runs the program; false: the kernel does, for three quarters of the gain. */
+  /**
+   * True for native (driver) mode. False for generic mode, which gives about three quarters of the speedup.
+   */
   readonly driver: boolean
 }
 
-/** Why there is no AF_XDP; the ordinary sockets serve everybody. */
-export class XdpMissing extends Error {
-  override name = 'XdpMissing'
+/** AF_XDP is unavailable. The regular sockets then serve all traffic. */
+export class XdpUnavailableError extends Error {
+  override name = 'XdpUnavailableError'
 }
 
-/** Throws XdpMissing with cause and mend. */
-export function attach(name: string, port: number): XdpPlace {
+/** Attaches the program to an interface. Throws an XdpUnavailableError with the cause and the remedy. */
+export function attach(name: string, port: number): XdpAttachment {
   const opened: number[] = []
   const keep = (fd: number): number => {
     opened.push(fd)
@@ -60,15 +66,15 @@ export function attach(name: string, port: number): XdpPlace {
   try {
     const index = interfaceIndex(name) as number
     if (index === 0)
-      throw new XdpMissing(`there is no interface ${name}; --udp-interface names one of ip link`)
+      throw new XdpUnavailableError(`there is no interface ${name}; --udp-interface names one of ip link`)
     const mac = Object.hasOwn(networkInterfaces(), name) ? networkInterfaces()[name]![0]!.mac : ''
-    if (mac === '') throw new XdpMissing(`${name} has no address`)
+    if (mac === '') throw new XdpUnavailableError(`${name} has no address`)
     const count = queuesOf(name)
     const sockets = Array.from({ length: count }, () => keep(bareSocket()))
     const maps = {
       map: keep(createMap(XSKMAP, 4, 4, count)),
-      addresses: keep(createMap(HASH, ADDRESS_BYTES, 4, ADDRESSES_MOST)),
-      denied: keep(createMap(LPM_TRIE, NETWORK_KEY_BYTES, 4, NETWORKS_MOST)),
+      addresses: keep(createMap(HASH, ADDRESS_BYTES, 4, MAX_ADDRESSES)),
+      denied: keep(createMap(LPM_TRIE, NETWORK_KEY_BYTES, 4, MAX_DENIED_NETWORKS)),
       drops: keep(createMap(ARRAY, 4, DROPS_BYTES, 1)),
     }
     const program = keep(loadProgram(redirectProgram(port, mac, maps)))
@@ -78,11 +84,11 @@ export function attach(name: string, port: number): XdpPlace {
     return { interface: name, index, port, ...maps, link, sockets, driver }
   } catch (error) {
     for (const fd of opened) close(fd)
-    throw error instanceof BpfError ? new XdpMissing(explain(error, name)) : error
+    throw error instanceof BpfError ? new XdpUnavailableError(explain(error, name)) : error
   }
 }
 
-const ofProgram = ({ link, map, addresses, denied, drops }: XdpPlace): number[] => [
+const programDescriptors = ({ link, map, addresses, denied, drops }: XdpAttachment): number[] => [
   link,
   map,
   addresses,
@@ -90,19 +96,27 @@ const ofProgram = ({ link, map, addresses, denied, drops }: XdpPlace): number[] 
   drops,
 ]
 
-export const descriptorsOf = (place: XdpPlace): number[] => [...ofProgram(place), ...place.sockets]
+export const descriptorsOf = (attachment: XdpAttachment): number[] => [
+  ...programDescriptors(attachment),
+  ...attachment.sockets,
+]
 
-/** The interface is as it was. Sockets that workers have taken over are theirs to close. */
-export function detach(place: XdpPlace): void {
-  for (const fd of ofProgram(place)) close(fd)
+/** Detaches the program and closes its maps. Workers close the sockets that they have taken over. */
+export function detach(attachment: XdpAttachment): void {
+  for (const fd of programDescriptors(attachment)) close(fd)
 }
 
-/** Those that can send, too. A queue without a socket is the kernel's, so it is enough to know of one. */
+/**
+ * Returns the number of queues that can both receive and send. Queues without a socket go to the kernel, so 1
+ * is a safe fallback.
+ */
 function queuesOf(name: string): number {
   try {
     const queues = readdirSync(`/sys/class/net/${name}/queues`)
-    const [receiving, sending] = ['rx-', 'tx-'].map((way) => queues.filter((queue) => queue.startsWith(way)))
-    return Math.min(receiving!.length, sending!.length, QUEUES_MOST)
+    const [receiving, sending] = ['rx-', 'tx-'].map((prefix) =>
+      queues.filter((queue) => queue.startsWith(prefix)),
+    )
+    return Math.min(receiving!.length, sending!.length, MAX_QUEUES)
   } catch {
     return 1
   }
@@ -115,7 +129,7 @@ function bareSocket(): number {
 }
 
 function attached(program: number, index: number, name: string): { link: number; driver: boolean } {
-  // In a bond's ports the program would run before the bond, whose queues the sockets have.
+  // In native mode the program would run on the bond's ports, but the sockets are bound to the bond's queues.
   if (existsSync(`/sys/class/net/${name}/bonding`))
     return { link: attachXdp(program, index, GENERIC), driver: false }
   try {

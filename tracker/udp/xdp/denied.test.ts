@@ -1,5 +1,5 @@
-// Denied networks in the program itself, by real frames over a cable. Behind it is a plain socket that takes
-// everything, so whatever is missing there was dropped by the program.
+// Tests the XDP program's deny list with real frames over a virtual Ethernet link. A regular socket behind
+// the program receives everything else, so any missing datagram was dropped by the program.
 
 import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
@@ -7,10 +7,10 @@ import { once } from 'node:events'
 import { after, type TestContext, test } from 'node:test'
 import { parseNetwork } from '@skep/wire/network.ts'
 import type { AccessOperation } from '../../swarm/access.ts'
-import { allocate, limitsFor, NETWORKS_MOST } from '../../swarm/layout.ts'
+import { allocate, limitsFor, MAX_DENIED_NETWORKS } from '../../swarm/layout.ts'
 import { changeNetworks } from '../../swarm/networks.ts'
 import { Store } from '../../swarm/store.ts'
-import { CABLE, ENDS, openNamespaces } from './namespaces.case.ts'
+import { ENDS, openNamespaces, SERVER_INTERFACE } from './namespaces.case.ts'
 
 const [PORT, OTHER_PORT] = [6969, 6970]
 const [CONNECT, ANNOUNCE] = [new Uint8Array(16), new Uint8Array(98).fill(1)]
@@ -20,7 +20,7 @@ const { reason, atServer, close } = await openNamespaces()
 after(() => close?.())
 const skip = atServer === undefined && reason
 
-async function world(t: TestContext) {
+async function setUp(t: TestContext) {
   const { attach } = await import('./attach.ts')
   const { hold } = await import('./hold.ts')
   t.mock.timers.enable({ apis: ['setInterval'] })
@@ -32,10 +32,13 @@ async function world(t: TestContext) {
       t.after(() => socket.close())
       await once(socket, 'listening')
     }
-    return hold(attach(CABLE, PORT), ['0.0.0.0', '::'], store.buffers)
+    return hold(attach(SERVER_INTERFACE, PORT), ['0.0.0.0', '::'], store.buffers)
   })
   t.after(held.letGo)
-  /** Every datagram is either heard or counted. */
+  /**
+   * Sends a datagram and returns true if it got through. Asserts that it was either received or counted as
+   * dropped.
+   */
   const passes = async (from: string, bytes = ANNOUNCE, port = PORT): Promise<boolean> => {
     const before = { heard, all: heard + held.dropped() }
     const socket = createSocket(from === client6 ? 'udp6' : 'udp4').bind(0, from)
@@ -44,7 +47,7 @@ async function world(t: TestContext) {
     assert.equal(heard + held.dropped(), before.all + 1)
     return heard > before.heard
   }
-  /** Changes the list, and returns who is dropped after the next look. */
+  /** Changes the list, triggers a sync and returns the senders that are then dropped. */
   const change = async (operation: AccessOperation, networks: readonly string[]): Promise<string[]> => {
     assert.ok(changeNetworks(store, operation, 0, Buffer.concat(networks.map((text) => parseNetwork(text)!))))
     await atServer!(async () => t.mock.timers.tick(1000))
@@ -55,10 +58,10 @@ async function world(t: TestContext) {
   return { held, passes, change }
 }
 
-test('the program drops and counts what comes from denied networks, and follows the list', {
+test('the XDP program drops and counts datagrams from denied networks and follows list changes', {
   skip,
 }, async (t) => {
-  const { held, change } = await world(t)
+  const { held, change } = await setUp(t)
   assert.deepEqual(await change('add', [ENDS.othersNetwork]), [other])
   assert.deepEqual(await change('add', ['fd99::/127']), [other, client6])
   assert.deepEqual(await change('add', ['10.0.0.0/8']), [client, other, client6])
@@ -71,8 +74,8 @@ test('the program drops and counts what comes from denied networks, and follows 
   assert.equal(held.dropped(), 10)
 })
 
-test('connects of the denied are dropped, too; other ports are none of its business', { skip }, async (t) => {
-  const { passes, change } = await world(t)
+test('drops connects from denied networks too, but not traffic to other ports', { skip }, async (t) => {
+  const { passes, change } = await setUp(t)
   await change('add', [other, client6])
   assert.equal(await passes(client, CONNECT), true)
   for (const from of [other, client6]) {
@@ -81,10 +84,10 @@ test('connects of the denied are dropped, too; other ports are none of its busin
   }
 })
 
-test('a full list takes the place of another full list', { skip }, async (t) => {
-  const { change } = await world(t)
+test('replaces a full list with another full list', { skip }, async (t) => {
+  const { change } = await setUp(t)
   const many = (first: number): string[] =>
-    Array.from({ length: NETWORKS_MOST - 1 }, (_, i) => `${first}.${i >> 8}.${i & 0xff}.0/24`)
+    Array.from({ length: MAX_DENIED_NETWORKS - 1 }, (_, i) => `${first}.${i >> 8}.${i & 0xff}.0/24`)
   assert.deepEqual(await change('replace', [...many(11), other]), [other])
   assert.deepEqual(await change('replace', [...many(12), client6]), [client6])
 })

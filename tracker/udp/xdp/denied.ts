@@ -1,44 +1,44 @@
-// The denied networks, told to the program at the interface, and what it has dropped for them. Refuses: to be
-// the only judge: the workers look at the same list, for whatever the program leaves to the kernel.
+// Keeps the XDP program's map of denied networks in sync with the replicated list, and reads its drop
+// counter. The workers check the same list for traffic that the program passes to the kernel.
 
 import { deleteEntry, readEntry, setEntry } from '../../native/bpf.ts'
 import { deniedNetworks, networksSequence } from '../../swarm/networks.ts'
 import type { Store } from '../../swarm/store.ts'
-import type { XdpPlace } from './attach.ts'
+import type { XdpAttachment } from './attach.ts'
 import { DROPS_BYTES, NETWORK_KEY_BYTES } from './program.ts'
 
-/** The first 96 bits of every IPv4 address in a row of the list. */
+/** The 96-bit prefix of IPv4-mapped addresses, in hex. */
 const MAPPED = '00000000000000000000ffff'
 
-export class Denied {
-  private readonly place: XdpPlace
+export class XdpDenyList {
+  private readonly attachment: XdpAttachment
   private readonly store: Store
-  /** Rows of the list, in hexadecimal. */
+  /** The rows that are in the map, in hex. */
   private known = new Set<string>()
   private sequence = 0
   private readonly counts = new BigUint64Array(DROPS_BYTES / 8)
 
-  constructor(place: XdpPlace, store: Store) {
-    this.place = place
+  constructor(attachment: XdpAttachment, store: Store) {
+    this.attachment = attachment
     this.store = store
   }
 
-  /** Tells the program what has changed. Throws where the kernel refuses that. */
+  /** Updates the map if the list has changed. Throws if the kernel rejects an update. */
   look(): void {
     const sequence = networksSequence(this.store)
     if (sequence === this.sequence || (sequence & 1) === 1) return
     const now = new Set(deniedNetworks(this.store).map((row) => Buffer.from(row).toString('hex')))
-    // Those that have gone make room first: the map holds no more than the list.
-    for (const row of this.known) if (!now.has(row)) deleteEntry(this.place.denied, keyOf(row))
+    // Delete first, because the map is no larger than a full list.
+    for (const row of this.known) if (!now.has(row)) deleteEntry(this.attachment.denied, keyOf(row))
     const value = new Uint32Array([1])
-    for (const row of now) if (!this.known.has(row)) setEntry(this.place.denied, keyOf(row), value)
+    for (const row of now) if (!this.known.has(row)) setEntry(this.attachment.denied, keyOf(row), value)
     this.known = now
     this.sequence = sequence
   }
 
-  /** Datagrams, of all queues. */
+  /** Returns the number of dropped datagrams over all queues. */
   dropped(): number {
-    readEntry(this.place.drops, new Uint32Array(1), this.counts)
+    readEntry(this.attachment.drops, new Uint32Array(1), this.counts)
     return Number(this.counts.reduce((sum, count) => sum + count))
   }
 }

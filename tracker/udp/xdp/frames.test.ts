@@ -1,4 +1,5 @@
-// Frames against a slow twin that writes them byte by byte, in network order, with the RFCs at hand.
+// Compares frame parsing and building with a simple reference that writes frames byte by byte according to
+// the RFCs.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -22,7 +23,7 @@ type Datagram = {
   destinationPort: number
   body: Uint8Array
   tag?: number[]
-  /** In place of the right one. */
+  /** Replaces the correct checksum. */
   checksum?: 'none' | 'unfinished' | 'wrong'
 }
 
@@ -34,7 +35,7 @@ function onesSum(bytes: readonly number[]): number {
 }
 const two = (n: number): number[] => [n >>> 8, n & 0xff]
 
-/** A whole frame as RFC 894, 791, 8200 and 768 have it. */
+/** Builds a complete frame according to RFC 894, 791, 8200 and 768. */
 function frameOf(d: Datagram, macs = [...OUR_MAC, ...CLIENT_MAC]): number[] {
   const v4 = !d.from.includes(':')
   const parse = v4 ? parseIPv4 : parseIPv6
@@ -54,7 +55,7 @@ function frameOf(d: Datagram, macs = [...OUR_MAC, ...CLIENT_MAC]): number[] {
   return [...macs, ...(d.tag ?? []), ...(v4 ? [8, 0] : [0x86, 0xdd]), ...head, ...udp]
 }
 
-function world() {
+function setUp() {
   const memory = new ArrayBuffer(3 * 2048)
   const bytes = new Uint8Array(memory)
   const [four, six] = [new Inbox(4, 2), new Inbox(6, 2)]
@@ -64,7 +65,7 @@ function world() {
     bytes.set(frame, FRAME)
     return frames.read(FRAME, frame.length, four, 1, six, 1)
   }
-  /** The answer that a worker gives to what was read last, as a frame. */
+  /** Returns the frame of a response to the most recently read datagram. */
   const answer = (family: 4 | 6, body: Uint8Array): number[] => {
     const inbox = family === 4 ? four : six
     const outbox = new Outbox(family, 2, 1472)
@@ -84,11 +85,11 @@ const ENDS = [
   { from: '2001:db8::7', to: '2001:db8:1::1' },
 ]
 
-test('a datagram comes out of its frame, and the answer goes back to where it came from', () => {
+test('extracts a datagram from its frame and addresses the response to its sender', () => {
   for (const ends of ENDS)
     for (const tag of [undefined, [0x81, 0, 0x20, 5], [0x88, 0xa8, 0, 9]])
       for (const length of [0, 1, 2, 3, 16, 98, 99, 1472]) {
-        const { four, six, read, answer } = world()
+        const { four, six, read, answer } = setUp()
         const family = ends.from.includes(':') ? 6 : 4
         const inbox = family === 4 ? four : six
         const ports = { sourcePort: 51413, destinationPort: PORT }
@@ -100,25 +101,25 @@ test('a datagram comes out of its frame, and the answer goes back to where it ca
         assert.deepEqual(inbox.bytes.slice(at, at + length), body)
         const reply = bodyOf(length)
         const back = { from: ends.to, to: ends.from, sourcePort: PORT, destinationPort: 51413, body: reply }
-        const wanted = frameOf({ ...back, ...tags }, [...CLIENT_MAC, ...OUR_MAC])
-        assert.deepEqual(answer(family, reply), wanted, `${ends.from}, ${length} bytes, tag ${tag}`)
+        const expected = frameOf({ ...back, ...tags }, [...CLIENT_MAC, ...OUR_MAC])
+        assert.deepEqual(answer(family, reply), expected, `${ends.from}, ${length} bytes, tag ${tag}`)
       }
 })
 
-test('a checksum that another machine of this host has left to a card is taken, a wrong one is not', () => {
+test('accepts a partial checksum left by checksum offload and rejects a wrong one', () => {
   for (const ends of ENDS) {
     const datagram = { ...ends, sourcePort: 1, destinationPort: PORT, body: bodyOf(99) }
     const family = ends.from.includes(':') ? 6 : 4
-    const { read } = world()
+    const { read } = setUp()
     assert.equal(read(frameOf({ ...datagram, checksum: 'unfinished' })), family)
     assert.equal(read(frameOf({ ...datagram, checksum: 'wrong' })), 0)
-    // RFC 768 lets IPv4 go without; RFC 8200 does not let IPv6.
+    // The UDP checksum is optional in IPv4 (RFC 768) and mandatory in IPv6 (RFC 8200).
     assert.equal(read(frameOf({ ...datagram, checksum: 'none' })), family === 4 ? 4 : 0)
   }
 })
 
-test('who cannot be answered is not heard; what is cut is not read', () => {
-  const { read } = world()
+test('drops frames with an unusable source or a truncated payload, and never throws on corrupted ones', () => {
+  const { read } = setUp()
   const base = { to: '198.51.100.1', sourcePort: 9, destinationPort: PORT, body: bodyOf(16) }
   for (const from of ['0.0.0.0', '127.0.0.1', '224.0.0.1', '255.255.255.255'])
     assert.equal(read(frameOf({ ...base, from })), 0, from)
@@ -135,7 +136,7 @@ test('who cannot be answered is not heard; what is cut is not read', () => {
   }
 })
 
-test('a way keeps its number; thousands of others push out old ones, whose numbers mean nothing then', () => {
+test('a link-layer header keeps its number until it is evicted, which invalidates the number', () => {
   const links = new Links(3)
   const first = links.number(1, 2, 3, 0)
   assert.notEqual(first, links.number(1, 2, 4, 0))

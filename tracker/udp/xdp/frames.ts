@@ -1,16 +1,17 @@
-// Datagrams in whole Ethernet frames: out of a frame into an inbox, out of an outbox into a frame, with what
-// the kernel would do on the way: lengths and checksums checked, headers made. Every frame lies so that its
-// IP header begins on a word. Refuses: to know where frames come from; datagrams that the kernel would drop.
+// Converts between raw Ethernet frames and the datagrams in an inbox or outbox. It does the kernel's job:
+// validates lengths and checksums, drops what the kernel would drop, and builds headers. Every frame must be
+// placed so that its IP header is word-aligned.
 //
-// Ethernet: 0-5 to   6-11 from   [12 VLAN tag: TPID, TCI]   EtherType   IPv4 (RFC 791, 20 bytes) or IPv6 (RFC
-// 8200, 40 bytes)   UDP (RFC 768, 8 bytes): ports, length, checksum.
+//   Ethernet  destination (bytes 0-5), source (6-11), optional VLAN tag (TPID, TCI), EtherType
+//   IP        IPv4 (RFC 791, 20 bytes) or IPv6 (RFC 8200, 40 bytes)
+//   UDP       ports, length, checksum (RFC 768, 8 bytes)
 
 import { ADDRESS_WORDS, type Inbox, type Outbox } from '../slots.ts'
 import { Links } from './links.ts'
 
-/** Bytes in front of the IP header, without a tag. */
+/** Size of an Ethernet header without a VLAN tag. */
 const ETHERNET_BYTES = 14
-/** As a little-endian machine reads them. */
+/** Protocol numbers as a little-endian machine reads them from a frame. */
 const [TYPE4, TYPE6] = [0x0008, 0xdd86]
 const [TPID_Q, TPID_AD] = [0x0081, 0xa888]
 const UDP = 17 << 8
@@ -18,7 +19,7 @@ const TTL = 64
 
 const swap = (x: number): number => ((x & 0xff) << 8) | ((x >>> 8) & 0xff)
 const halvesOf = (word: number): number => (word & 0xffff) + (word >>> 16)
-/** A ones' complement sum in 16 bits (RFC 1071); sums of up to 64 KiB come in. */
+/** Folds a sum into a 16-bit ones' complement sum (RFC 1071). Valid for sums over up to 64 KiB. */
 function fold(sum: number): number {
   const once = (sum & 0xffff) + (sum >>> 16)
   return (once + (once >>> 16)) & 0xffff
@@ -29,10 +30,10 @@ export class Frames {
   private readonly halves: Uint16Array
   private readonly links: Links
   private readonly port: number
-  /** Kept so that the compiler keeps the reads. */
+  /** Keeps the compiler from eliminating the prefetch loads. */
   seen = 0
 
-  /** `port`: ours. `seed`: of links.ts. */
+  /** `port` is the local UDP port, and `seed` seeds the hash in links.ts. */
   constructor(memory: ArrayBuffer, port: number, seed: number) {
     this.links = new Links(seed)
     this.words = new Int32Array(memory)
@@ -40,7 +41,9 @@ export class Frames {
     this.port = swap(port)
   }
 
-  /** Fetches the cache lines of an announce. Called for a whole batch first, the waits overlap. */
+  /**
+   * Prefetches the cache lines of an announce. Call it for a whole batch first, so that the misses overlap.
+   */
   readAhead(frame: number): void {
     const { halves } = this
     const h = frame >> 1
@@ -48,8 +51,8 @@ export class Frames {
   }
 
   /**
-   * A frame that the program of program.ts let through, `length` bytes at `frame`: its datagram goes to slot
-   * i of the inbox of its family. Returns the family; 0: nothing was taken.
+   * Parses a frame of `length` bytes at offset `frame`, which the XDP program redirected. Copies its datagram
+   * to slot `i` of `four` or slot `j` of `six`. Returns the family, or 0 if the frame was dropped.
    */
   read(frame: number, length: number, four: Inbox, i: number, six: Inbox, j: number): 0 | 4 | 6 {
     const { halves } = this
@@ -69,7 +72,8 @@ export class Frames {
     const a = halves[h]! | (halves[h + 1]! << 16)
     const b = halves[h + 2]! | (halves[h + 3]! << 16)
     const c = halves[h + 4]! | (halves[h + 5]! << 16)
-    // In place of a family, which nobody reads behind an inbox that has one: it comes back with the answer.
+    // Store the link number in the unused family field of the address slot, so that it returns with the
+    // response.
     const at = type === TYPE4 ? i : j
     const inbox = type === TYPE4 ? four : six
     inbox.from[at * ADDRESS_WORDS]! |= this.links.number(a, b, c, tag)
@@ -83,7 +87,7 @@ export class Frames {
     if (total < 28 || ip + total > end) return false
     const from = words[w + 3]!
     const to = words[w + 4]!
-    // From this network (0/8), loopback, groups or reserved addresses: nobody is there to be answered.
+    // Drop sources that cannot receive a response: 0/8, loopback, multicast and reserved addresses.
     const first = from & 0xff
     if (first === 0 || first === 127 || first >= 224) return false
     const addresses = halvesOf(from) + halvesOf(to)
@@ -103,7 +107,7 @@ export class Frames {
     if (total < 8 || udp + total > end) return false
     const first = words[w + 2]!
     const rest = first | words[w + 3]! | words[w + 4]!
-    // From a group, from nowhere (::) or from loopback (::1).
+    // Drop multicast, unspecified (::) and loopback (::1) sources.
     if ((first & 0xff) === 0xff || (rest === 0 && (words[w + 5]! & 0xfeffffff) === 0)) return false
     if (!this.take(udp, udp + total, this.sum(w + 2, 32), false, inbox, i)) return false
     const f = i * ADDRESS_WORDS
@@ -115,12 +119,15 @@ export class Frames {
     return true
   }
 
-  /** The UDP datagram at `udp`; `addresses`: their sum. False: it is cut, or its checksum is wrong. */
+  /**
+   * Copies the UDP datagram at `udp` to the inbox. `addresses` is the checksum of both IP addresses. Returns
+   * false if it is truncated or has a wrong checksum.
+   */
   private take(
     udp: number,
     end: number,
     addresses: number,
-    mayLack: boolean,
+    checksumOptional: boolean,
     inbox: Inbox,
     i: number,
   ): boolean {
@@ -135,16 +142,19 @@ export class Frames {
     const whole = addresses + UDP + length16 + halvesOf(ports) + length16 + checksum
     let sum = whole + this.copy(words, u + 2, inbox.words, i * inbox.strideWords, kept)
     if (length > kept) sum += this.sum(u + 2 + (kept >> 2), length - kept)
-    // Between machines on one host it may be left to a card that never comes: it holds the addresses' sum
-    // then.
+    // Between VMs or containers on one host, checksum offload may never complete. The field then holds only
+    // the pseudo-header sum.
     const unfinished = checksum === fold(addresses + UDP + length16)
-    if (fold(sum) !== 0xffff && !unfinished && !(mayLack && checksum === 0)) return false
+    if (fold(sum) !== 0xffff && !unfinished && !(checksumOptional && checksum === 0)) return false
     inbox.lengths[i * 16 + 14] = kept
     inbox.from[i * ADDRESS_WORDS] = ports << 16
     return true
   }
 
-  /** Answer o as a frame at `frame`; returns its bytes, 0: nobody knows the way any more. */
+  /**
+   * Builds the frame of response `o` at offset `frame` and returns its length. Returns 0 if its link-layer
+   * header has been evicted.
+   */
   write(outbox: Outbox, o: number, frame: number): number {
     const { halves, words, links } = this
     const t = o * ADDRESS_WORDS
@@ -182,7 +192,10 @@ export class Frames {
     return udp + 8 + size - frame
   }
 
-  /** Returns the sum of both addresses. Never fragmented, so without an identification (RFC 6864). */
+  /**
+   * Writes the IPv4 header and returns the checksum of both addresses. Don't Fragment is set, so no
+   * identification is needed (RFC 6864).
+   */
   private write4(outbox: Outbox, o: number, w: number, size: number): number {
     const { words } = this
     const from = outbox.control[o * outbox.controlWords + 5]!
@@ -210,7 +223,7 @@ export class Frames {
     return this.sum(w + 2, 32)
   }
 
-  /** Of `bytes` from word w on. */
+  /** Returns the unfolded checksum of `bytes` bytes starting at word `w`. */
   private sum(w: number, bytes: number): number {
     const { words } = this
     const whole = w + (bytes >> 2)
@@ -219,10 +232,11 @@ export class Frames {
     return (bytes & 3) === 0 ? sum : sum + halvesOf(words[whole]! & ((1 << ((bytes & 3) * 8)) - 1))
   }
 
-  /** Copies `bytes`, the last word whole, and returns their sum. */
+  /** Copies `bytes` bytes, rounded up to a whole word, and returns their unfolded checksum. */
   private copy(source: Int32Array, from: number, target: Int32Array, to: number, bytes: number): number {
     const count = bytes >> 2
-    // Whole words are added and may wrap; the sum of their upper halves gives that of the lower ones back.
+    // Adding whole words may overflow. The separate sum of the upper halves recovers the sum of the lower
+    // halves.
     let all = 0
     let upper = 0
     let k = count & 1

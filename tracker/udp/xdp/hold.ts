@@ -1,49 +1,51 @@
-// Keeps what the program at the interface knows up to date: our addresses and the denied networks. Refuses: a
-// program that cannot be told: it is taken away at once, and ordinary sockets have everything then.
+// Keeps the XDP program's maps of local addresses and denied networks up to date. If an update fails, the
+// program is detached at once, and the regular sockets serve all traffic.
 
 import type { StoreBuffers } from '../../swarm/layout.ts'
 import { Store } from '../../swarm/store.ts'
 import { Addresses } from './addresses.ts'
-import { detach, type XdpPlace } from './attach.ts'
-import { Denied } from './denied.ts'
+import { detach, type XdpAttachment } from './attach.ts'
+import { XdpDenyList } from './denied.ts'
 
-/** Between two looks, milliseconds. */
-const LOOK_MS = 1000
+/** Interval between updates, in milliseconds. */
+const SYNC_INTERVAL_MS = 1000
 
-export type Held = {
-  /** Datagrams from denied networks that no worker has seen. */
+export type XdpHandle = {
+  /**
+   * Returns the number of datagrams from denied networks that the program dropped before any worker saw them.
+   */
   dropped(): number
-  /** The interface is as it was. */
+  /** Stops the updates and detaches the program. */
   letGo(): void
 }
 
-export function hold(place: XdpPlace, hosts: readonly string[], buffers: StoreBuffers): Held {
-  const addresses = new Addresses(place, hosts)
-  const denied = new Denied(place, new Store(buffers))
-  let held = true
+export function hold(attachment: XdpAttachment, hosts: readonly string[], buffers: StoreBuffers): XdpHandle {
+  const addresses = new Addresses(attachment, hosts)
+  const denied = new XdpDenyList(attachment, new Store(buffers))
+  let attached = true
   let dropped = 0
   const letGo = (): void => {
     clearInterval(timer)
-    if (held) detach(place)
-    held = false
+    if (attached) detach(attachment)
+    attached = false
   }
   const attempt = (call: () => void): void => {
     try {
-      if (held) call()
+      if (attached) call()
     } catch {
       letGo()
     }
   }
-  const look = (): void => {
+  const sync = (): void => {
     addresses.look()
     denied.look()
   }
   const count = (): void => {
     dropped = denied.dropped()
   }
-  const timer = setInterval(() => attempt(look), LOOK_MS)
+  const timer = setInterval(() => attempt(sync), SYNC_INTERVAL_MS)
   timer.unref()
-  attempt(look)
+  attempt(sync)
   return {
     dropped() {
       attempt(count)

@@ -1,71 +1,73 @@
-// The ways by which frames came: both Ethernet addresses and the VLAN tag, a number each. An answer goes back
-// by the way of its question, so there is no neighbour table and no route. Refuses: to grow: a new way may
-// take the place of another, whose number then means nothing: an answer that waited for it is lost, as any
-// datagram may be, and never goes to somebody else.
+// A fixed-size table that assigns a number to each link-layer header (both MAC addresses and the VLAN tag)
+// seen in requests. A response reuses the header of its request, so no neighbor table or routing is needed. A
+// new header may evict an old one and invalidate its number. A response that still needs it is then dropped
+// rather than sent to the wrong host.
 
 /**
- * Words of a way: 12 bytes of addresses as the question had them, then TPID and TCI, 0 where there is no tag.
+ * Words per entry: the 12 address bytes as in the request, then TPID and TCI, which are 0 without a VLAN tag.
  */
 const LINK_WORDS = 4
-/** At most so many: a tracker behind a router has one, one on a large LAN some hundreds. */
-const PLACE_BITS = 12
-const PLACES = 1 << PLACE_BITS
-/** Places that are looked at for one. */
-const NEAR = 8
+/**
+ * log2 of the table size. A tracker behind a router needs one entry, and one on a large LAN a few hundred.
+ */
+const SLOT_BITS = 12
+const SLOTS = 1 << SLOT_BITS
+/** Number of slots probed per lookup. */
+const MAX_PROBES = 8
 
 export class Links {
-  private readonly words = new Int32Array(PLACES * LINK_WORDS)
-  /** The number of the way in each place: in its upper 4 bits how often the place changed hands. */
-  private readonly numbers = Uint16Array.from({ length: PLACES }, (_, place) => place)
+  private readonly words = new Int32Array(SLOTS * LINK_WORDS)
+  /** The current number of each slot. Its upper 4 bits count how often the slot was reused. */
+  private readonly numbers = Uint16Array.from({ length: SLOTS }, (_, slot) => slot)
   private readonly seed: number
-  /** Which of the places near one is given up next. */
+  /** Position among the probed slots of the next eviction. */
   private next = 0
   private last = 0
 
-  /** `seed`: nobody can choose addresses that meet in one place. */
+  /** `seed` prevents attackers from choosing addresses that collide. */
   constructor(seed: number) {
     this.seed = seed
   }
 
-  /** 16 bits; the same for the same way. */
+  /** Returns the 16-bit number of a header, inserting it if needed. */
   number(a: number, b: number, c: number, tag: number): number {
     if (this.has(this.last, a, b, c, tag)) return this.numbers[this.last]!
     let hash = this.seed
     for (const word of [a, b, c, tag]) hash = Math.imul(hash ^ word, 0x9e3779b1) ^ (hash >>> 15)
-    hash = (hash ^ (hash >>> 15)) & (PLACES - 1)
-    for (let i = 0; i < NEAR; i++) {
-      const place = (hash + i) & (PLACES - 1)
-      if (this.has(place, a, b, c, tag)) return this.use(place)
-      if (this.has(place, 0, 0, 0, 0)) return this.keep(place, a, b, c, tag)
+    hash = (hash ^ (hash >>> 15)) & (SLOTS - 1)
+    for (let i = 0; i < MAX_PROBES; i++) {
+      const slot = (hash + i) & (SLOTS - 1)
+      if (this.has(slot, a, b, c, tag)) return this.use(slot)
+      if (this.has(slot, 0, 0, 0, 0)) return this.insert(slot, a, b, c, tag)
     }
-    this.next = (this.next + 1) % NEAR
-    return this.keep((hash + this.next) & (PLACES - 1), a, b, c, tag)
+    this.next = (this.next + 1) % MAX_PROBES
+    return this.insert((hash + this.next) & (SLOTS - 1), a, b, c, tag)
   }
 
-  /** Where the words of way `number` begin in `words`; -1: it has gone. */
+  /** Returns the word offset of entry `number`, or -1 if it has been evicted. */
   at(number: number): number {
-    const place = number & (PLACES - 1)
-    return this.numbers[place] === number ? place * LINK_WORDS : -1
+    const slot = number & (SLOTS - 1)
+    return this.numbers[slot] === number ? slot * LINK_WORDS : -1
   }
 
   word(at: number): number {
     return this.words[at]!
   }
 
-  private has(place: number, a: number, b: number, c: number, tag: number): boolean {
+  private has(slot: number, a: number, b: number, c: number, tag: number): boolean {
     const { words } = this
-    const at = place * LINK_WORDS
+    const at = slot * LINK_WORDS
     return words[at] === a && words[at + 1] === b && words[at + 2] === c && words[at + 3] === tag
   }
 
-  private use(place: number): number {
-    this.last = place
-    return this.numbers[place]!
+  private use(slot: number): number {
+    this.last = slot
+    return this.numbers[slot]!
   }
 
-  private keep(place: number, a: number, b: number, c: number, tag: number): number {
-    this.words.set([a, b, c, tag], place * LINK_WORDS)
-    this.numbers[place]! += PLACES
-    return this.use(place)
+  private insert(slot: number, a: number, b: number, c: number, tag: number): number {
+    this.words.set([a, b, c, tag], slot * LINK_WORDS)
+    this.numbers[slot]! += SLOTS
+    return this.use(slot)
   }
 }

@@ -1,18 +1,18 @@
-// Two machines with a cable between, for tests: network namespaces and a veth pair. The thread that calls is
-// at the client's end, and for the length of a call at the server's. Linux as root only.
+// Test fixture: two network namespaces joined by a veth pair. The calling thread is in the client's
+// namespace, and in the server's during `atServer`. Requires Linux and root.
 
 import { spawnSync } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
-import type { Ends } from '../socket.case.ts'
+import type { TestAddresses } from '../socket.case.ts'
 
 const CLONE_NEWNET = 0x40000000
 const SYS_SETNS = process.arch === 'x64' ? 308 : 268
 
-/** The server's end of the cable. */
-export const CABLE = 'vb'
+/** Name of the server's veth interface. */
+export const SERVER_INTERFACE = 'vb'
 
-export const ENDS: Ends = {
+export const ENDS: TestAddresses = {
   server: '10.99.0.100',
   client: '10.99.0.1',
   other: '10.99.0.9',
@@ -28,7 +28,7 @@ const run = (line: string): void => {
   if (status !== 0) throw new Error(`${line}: ${error?.message ?? stderr.trim()}`)
 }
 
-/** Null: there are none here; `reason` says why. */
+/** Creates the namespaces. If that is impossible, the result has only a `reason`. */
 export async function openNamespaces() {
   if (process.platform !== 'linux' || process.getuid?.() !== 0)
     return { reason: 'network namespaces need Linux and root' }
@@ -40,14 +40,15 @@ export async function openNamespaces() {
   }
   try {
     for (const name of names) run(`ip netns add ${name}`)
-    run(`ip -n ${a} link add va type veth peer name ${CABLE} netns ${b}`)
+    run(`ip -n ${a} link add va type veth peer name ${SERVER_INTERFACE} netns ${b}`)
     for (const address of [ENDS.client, ENDS.other]) run(`ip -n ${a} addr add ${address}/24 dev va`)
-    for (const address of [ENDS.server, ...ENDS.more]) run(`ip -n ${b} addr add ${address}/24 dev ${CABLE}`)
+    for (const address of [ENDS.server, ...ENDS.more])
+      run(`ip -n ${b} addr add ${address}/24 dev ${SERVER_INTERFACE}`)
     run(`ip -n ${a} addr add ${ENDS.client6}/64 dev va nodad`)
-    run(`ip -n ${b} addr add ${ENDS.server6}/64 dev ${CABLE} nodad`)
+    run(`ip -n ${b} addr add ${ENDS.server6}/64 dev ${SERVER_INTERFACE} nodad`)
     for (const [name, device] of [
       [a, 'va'],
-      [b, CABLE],
+      [b, SERVER_INTERFACE],
     ])
       for (const up of ['lo', device]) run(`ip -n ${name} link set ${up} up`)
   } catch (error) {
@@ -60,7 +61,7 @@ export async function openNamespaces() {
     closeSync(fd)
   }
   enter(a)
-  /** Sockets and threads that `call` makes are the server's. */
+  /** Runs `call` in the server's namespace, to which the sockets and threads that it creates belong. */
   const atServer = async <T>(call: () => Promise<T>): Promise<T> => {
     enter(b)
     try {
@@ -69,9 +70,9 @@ export async function openNamespaces() {
       enter(a)
     }
   }
-  // The kernel says a moment later that the cable is in.
+  // Wait until the kernel reports the link as up.
   await atServer(async () => {
-    while (networkInterfaces()[CABLE] === undefined) await new Promise(setImmediate)
+    while (networkInterfaces()[SERVER_INTERFACE] === undefined) await new Promise(setImmediate)
   })
   return { reason: '', atServer, close, server: b, client: a }
 }

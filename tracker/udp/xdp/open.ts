@@ -1,5 +1,5 @@
-// The AF_XDP queues of one worker. Refuses: to fail: a queue that cannot be opened is left to the ordinary
-// socket, which has the same port, and the reason is told.
+// Opens a worker's AF_XDP queues. It never throws: a queue that cannot be opened is left to the regular
+// socket on the same port, and the result gives the reason.
 
 import { type XdpLimits, XdpQueue } from './queue.ts'
 import type { XdpOpened, XdpShare } from './share.ts'

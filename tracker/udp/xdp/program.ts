@@ -1,80 +1,83 @@
-// The program that the kernel runs for each frame of an interface: datagrams to our port at one of our
-// addresses go to the AF_XDP socket of the queue they came by, everything else goes on to the kernel, as if
-// there were no program. Refuses: fragments, IPv4 options, IPv6 extension headers, more than one VLAN tag,
-// frames to another machine or a group: the kernel knows them better, and an ordinary socket has the same
-// port. Refuses BEP 15's connects, too: an ID proves an address, so it must go where the kernel's routes
-// lead, not to whoever sent the frame; and so the firewall still decides who may begin.
+// Builds the XDP program that the kernel runs for each frame. It redirects UDP datagrams for our port and one
+// of our addresses to the AF_XDP socket of their queue. Everything else passes to the kernel, where a regular
+// socket listens on the same port. That includes fragments, IPv4 options, IPv6 extension headers, multiple
+// VLAN tags, and frames for another MAC address.
 //
-// What comes to that port from a denied network is counted and dropped, connects included.
+// BEP 15 connect requests also pass to the kernel. A connection ID proves ownership of an address, so it must
+// follow the kernel's routes instead of returning to the frame's sender. This also keeps the firewall in
+// control of who may connect.
 //
-// Instructions are those of the kernel's BPF instruction set (RFC 9669): code, registers, offset, immediate.
+// Datagrams for our port from a denied network are counted and dropped, including connects.
+//
+// Instructions use the BPF instruction set (RFC 9669): opcode, registers, offset and immediate.
 
-/** Bytes of a key of the map of our addresses: IPv6, or IPv4 mapped. */
+/** Size of a key in the map of local addresses: an IPv6 or IPv4-mapped address. */
 export const ADDRESS_BYTES = 16
 /**
- * Bytes of a key of the denied networks: a word with the number of bits that count behind it, a word with the
- * IP version, so that no network of IPv6 covers IPv4, and such an address.
+ * Size of a key in the map of denied networks. It has one word with the prefix length of the rest, one word
+ * with the IP version, and the address. The version keeps IPv6 networks from matching IPv4 addresses.
  */
 export const NETWORK_KEY_BYTES = 8 + ADDRESS_BYTES
-/** A power of two. */
-export const QUEUES_MOST = 64
-/** Each queue counts its drops in 64 bits, on a cache line of its own. */
+/** Maximum number of queues. Must be a power of two. */
+export const MAX_QUEUES = 64
+/** Each queue has a 64-bit drop counter on its own cache line. */
 const LINE_BITS = 6
-export const DROPS_BYTES = QUEUES_MOST << LINE_BITS
+export const DROPS_BYTES = MAX_QUEUES << LINE_BITS
 
-/** Descriptors of the program's maps. */
+/** File descriptors of the program's maps. */
 export type Maps = {
-  /** From queue to socket. */
+  /** Maps each queue to its AF_XDP socket. */
   readonly map: number
-  /** Has the addresses that are listened on as keys. */
+  /** The set of local listening addresses. */
   readonly addresses: number
-  /** Has the denied networks as keys. */
+  /** The denied networks, as an LPM trie. */
   readonly denied: number
-  /** Its one value counts what came from them. */
+  /** An array whose single value holds the drop counters. */
   readonly drops: number
 }
 
-/** Where both keys lie on the stack. */
+/** Stack offsets of the two map keys. */
 const TO = -ADDRESS_BYTES
 const NETWORK = TO - NETWORK_KEY_BYTES
 const [VERSION, FROM] = [NETWORK + 4, NETWORK + 8]
 
-/** Ethernet, IPv4, UDP: a frame that is shorter is none of ours. */
-const SHORTEST = 42
-/** EtherTypes, TPIDs and the like as a little-endian machine reads them. */
+/** Minimum frame size: Ethernet, IPv4 and UDP headers. */
+const MIN_FRAME_BYTES = 42
+/** EtherTypes and TPIDs as a little-endian machine reads them. */
 const IPV4 = 0x0008
 const IPV6 = 0xdd86
 const TAGS = [0x0081, 0xa888]
 const UDP = 17
-/** "More fragments" and the fragment's offset. */
+/** Mask for the More Fragments flag and the fragment offset. */
 const FRAGMENT = 0xff3f
 
-/** Where a request of BEP 15 has its action, and which a connect has. */
+/** Byte range of the action in a BEP 15 request, and the action of a connect. */
 const [ACTION, ACTION_END, CONNECT] = [8, 12, 0]
 
 const [XDP_DROP, XDP_PASS] = [1, 2]
 const MAP_LOOKUP = 1
 const REDIRECT_MAP = 51
 
-/** struct xdp_md. */
+/** Field offsets in struct xdp_md. */
 const DATA = 0
 const DATA_END = 4
 const QUEUE = 16
 
 const [BYTE, HALF, WORD, DOUBLE] = [0x10, 0x08, 0x00, 0x18]
 /**
- * Registers: r0 is what a call returns, r1 to r5 its arguments, r6 to r9 outlive it, r10 is the stack's end.
+ * BPF registers: r0 holds a call's result, r1 to r5 its arguments, r6 to r9 are callee-saved, and r10 is the
+ * frame pointer.
  */
 const [R0, R1, R2, R3, R4, CONTEXT, PACKET, END, TYPE, STACK] = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10]
-/** The request's action takes the place of the EtherType. */
-const ASKED = TYPE
+/** The request's action reuses the register of the EtherType. */
+const REQUEST_ACTION = TYPE
 const [AND, SHIFT_LEFT, ADD_REGISTER, ATOMIC_ADD] = [0x57, 0x67, 0x0f, 0xdb]
-/** Of 32 bits each. */
+/** 32-bit conditional jumps. */
 const [EQUAL, UNEQUAL, ANY_BIT] = [0x16, 0x56, 0x46]
-/** Of all 64: what a look into a map has found. */
-const NOTHING = 0x15
+/** 64-bit jump-if-equal, for testing the pointer from a map lookup. */
+const EQUAL_64 = 0x15
 
-/** Instructions with jumps to names. */
+/** A minimal BPF assembler with jumps to labels. */
 class Assembler {
   private readonly lines: { code: number; registers: number; to: number | string; value: number }[] = []
   private readonly names = new Map<string, number>()
@@ -94,7 +97,7 @@ class Assembler {
   copy(target: number, source: number): this {
     return this.put(0xbf, target, source, 0, 0)
   }
-  /** Of 32 bits; the upper half is 0 then. */
+  /** Sets a 32-bit immediate and clears the upper half. */
   set(target: number, value: number): this {
     return this.put(0xb4, target, 0, 0, value)
   }
@@ -107,14 +110,14 @@ class Assembler {
   when(condition: number, register: number, value: number, to: string): this {
     return this.put(condition, register, 0, to, value)
   }
-  /** Is anything of `bytes` from `register` on past the frame's end? */
+  /** Jumps to `to` if `bytes` bytes from `register` extend past the end of the frame. */
   unlessThere(register: number, bytes: number, to: string): this {
     return this.copy(R3, register).add(R3, bytes).put(0x2d, R3, END, to, 0)
   }
   map(target: number, fd: number): this {
     return this.put(0x18, target, 1, 0, fd).put(0, 0, 0, 0, 0)
   }
-  /** The address of the only value of an array. */
+  /** Loads the address of an array map's only value. */
   value(target: number, fd: number): this {
     return this.put(0x18, target, 2, 0, fd).put(0, 0, 0, 0, 0)
   }
@@ -140,7 +143,7 @@ class Assembler {
   }
 }
 
-/** 8 bytes an instruction. */
+/** Returns the program's bytecode, with 8 bytes per instruction. */
 export function redirectProgram(
   port: number,
   mac: string,
@@ -150,7 +153,7 @@ export function redirectProgram(
   const wanted = ((port & 0xff) << 8) | (port >>> 8)
   const a = new Assembler()
   a.copy(CONTEXT, R1).load(WORD, R2, CONTEXT, DATA).load(WORD, END, CONTEXT, DATA_END)
-  a.unlessThere(R2, SHORTEST, 'pass')
+  a.unlessThere(R2, MIN_FRAME_BYTES, 'pass')
   a.load(WORD, R4, R2, 0).when(UNEQUAL, R4, own.getInt32(0, true), 'pass')
   a.load(HALF, R4, R2, 4).when(UNEQUAL, R4, own.getUint16(4, true), 'pass')
   a.load(HALF, TYPE, R2, 12).copy(PACKET, R2).add(PACKET, 14)
@@ -161,7 +164,7 @@ export function redirectProgram(
   a.load(BYTE, R4, PACKET, 9).when(UNEQUAL, R4, UDP, 'pass')
   a.load(HALF, R4, PACKET, 6).when(ANY_BIT, R4, FRAGMENT, 'pass')
   a.load(HALF, R4, PACKET, 22).when(UNEQUAL, R4, wanted, 'pass')
-  a.load(WORD, ASKED, PACKET, 28 + ACTION)
+  a.load(WORD, REQUEST_ACTION, PACKET, 28 + ACTION)
   for (const key of [FROM, TO]) {
     a.set(R4, 0).store(DOUBLE, STACK, key, R4)
     a.set(R4, -65536).store(WORD, STACK, key + 8, R4)
@@ -173,20 +176,20 @@ export function redirectProgram(
     .unlessThere(PACKET, 48 + ACTION_END, 'pass')
   a.load(BYTE, R4, PACKET, 6).when(UNEQUAL, R4, UDP, 'pass')
   a.load(HALF, R4, PACKET, 42).when(UNEQUAL, R4, wanted, 'pass')
-  a.load(WORD, ASKED, PACKET, 48 + ACTION)
-  // Both addresses lie on the stack in the order of the header.
+  a.load(WORD, REQUEST_ACTION, PACKET, 48 + ACTION)
+  // The two addresses are adjacent on the stack, in the same order as in the header.
   for (let at = 0; at < 2 * ADDRESS_BYTES; at += 4)
     a.load(WORD, R4, PACKET, 8 + at).store(WORD, STACK, FROM + at, R4)
   a.set(R4, 6).store(WORD, STACK, VERSION, R4)
   a.name('ours').map(R1, addresses).copy(R2, STACK).add(R2, TO).call(MAP_LOOKUP)
-  a.when(NOTHING, R0, 0, 'pass')
+  a.when(EQUAL_64, R0, 0, 'pass')
   a.set(R4, (NETWORK_KEY_BYTES - 4) * 8).store(WORD, STACK, NETWORK, R4)
-  a.map(R1, denied).copy(R2, STACK).add(R2, NETWORK).call(MAP_LOOKUP).when(NOTHING, R0, 0, 'allowed')
-  a.load(WORD, R2, CONTEXT, QUEUE).put(AND, R2, 0, 0, QUEUES_MOST - 1)
+  a.map(R1, denied).copy(R2, STACK).add(R2, NETWORK).call(MAP_LOOKUP).when(EQUAL_64, R0, 0, 'allowed')
+  a.load(WORD, R2, CONTEXT, QUEUE).put(AND, R2, 0, 0, MAX_QUEUES - 1)
   a.put(SHIFT_LEFT, R2, 0, 0, LINE_BITS).value(R1, drops).put(ADD_REGISTER, R1, R2, 0, 0)
   a.set(R2, 1).put(ATOMIC_ADD, R1, R2, 0, 0).set(R0, XDP_DROP).end()
-  a.name('allowed').when(EQUAL, ASKED, CONNECT, 'pass')
-  // Where no socket serves the queue, the kernel has it.
+  a.name('allowed').when(EQUAL, REQUEST_ACTION, CONNECT, 'pass')
+  // If the queue has no socket, the frame passes to the kernel.
   a.map(R1, map).load(WORD, R2, CONTEXT, QUEUE).set(R3, XDP_PASS).call(REDIRECT_MAP).end()
   return a.name('pass').set(R0, XDP_PASS).end().bytes()
 }

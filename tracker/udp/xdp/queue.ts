@@ -1,10 +1,10 @@
-// An AF_XDP socket (Linux' Documentation/networking/af_xdp.rst, copy mode): frames of one queue of an
-// interface, through rings that the kernel shares. To the worker's turn it is two sockets, one of each IP
-// version. Refuses: to share its packet memory; to wait for the kernel more than a few calls.
+// An AF_XDP socket in copy mode (Linux Documentation/networking/af_xdp.rst). It exchanges the frames of one
+// interface queue through rings shared with the kernel. The worker loop sees it as two sockets, one per IP
+// version.
 //
-// Packet memory: frames of 2 KiB, first those to receive into, then those to send from. A frame to receive
-// into goes round: fill ring, receive ring, fill ring; one to send from: free, send ring, completion ring,
-// free.
+// Each socket has its own UMEM of 2 KiB frames, with the receive frames first. A receive frame cycles between
+// the fill ring and the RX ring. A send frame cycles from the free list through the TX ring and the
+// completion ring.
 
 import { setEntry } from '../../native/bpf.ts'
 import {
@@ -23,21 +23,24 @@ import {
 } from '../../native/libc.ts'
 import { Inbox, Outbox } from '../slots.ts'
 import type { UdpSocket } from '../socket.ts'
-import type { XdpPlace } from './attach.ts'
+import type { XdpAttachment } from './attach.ts'
 import { Frames } from './frames.ts'
 
 const FRAME_BYTES = 2048
-/** As the kernel counts a small datagram in the buffer of a socket. */
+/** Approximate size that the kernel charges to a socket buffer for a small datagram. */
 const COUNTED_BYTES = 768
-/** Powers of two. 6 MiB a queue: one fits into the memory that a process may lock by default. */
+/**
+ * Both must be powers of two. They total 6 MiB per queue, so one queue fits into the default memlock limit.
+ */
 const RECEIVE_FRAMES = 2048
 const SEND_FRAMES = 1024
-/** The kernel keeps 256 bytes in front of a frame; two more put the IP header on a word. */
+/** The kernel reserves 256 bytes before a frame. Two more make the IP header word-aligned. */
 const HEADROOM = 2
-/** Frames to send from begin on one of so many cache lines, or all would meet in the same cache sets. */
+/** Send frames start at one of this many cache lines, so that they do not all map to the same cache sets. */
 const FIRST_LINES = 7
 /**
- * Calls to send one batch: the kernel takes 32 frames a call, or as many as `SEND_BUDGET` since Linux 6.17.
+ * Maximum number of system calls per batch. The kernel sends 32 frames per call, or up to `SEND_BUDGET` since
+ * Linux 6.17.
  */
 const SEND_CALLS = 64
 const SEND_BUDGET = 256
@@ -48,7 +51,7 @@ const [MMAP_OFFSETS, RECEIVE_RING, SEND_RING, MEMORY, FILL_RING, COMPLETION_RING
   1, 2, 3, 4, 5, 6, 7,
 ]
 const MAX_TX_SKB_BUDGET = 9
-/** Where each ring is mapped. */
+/** The mmap offset of each ring. */
 const PAGES = [0, 0x80000000, 0x100000000, 0x180000000] as const
 const [XDP_COPY, XDP_USE_NEED_WAKEUP] = [2, 8]
 const MSG_DONTWAIT = 0x40
@@ -56,7 +59,7 @@ const [EAGAIN, EBUSY, ENOBUFS, EINTR] = [11, 16, 105, 4]
 
 const { words: scratch, address: scratchAddress } = pin()
 
-/** One ring: free-running counters of 32 bits at both ends, `mask + 1` entries between. */
+/** An AF_XDP ring: free-running 32-bit producer and consumer counters, and `mask + 1` entries. */
 class Ring {
   readonly words: Int32Array
   readonly producer: number
@@ -64,10 +67,13 @@ class Ring {
   readonly entries: number
   readonly mask: number
   readonly mapped: Mapped
-  /** Our own end; the kernel's is read anew each time. */
+  /** Our position in the ring. The kernel's position is read each time it is needed. */
   at = 0
 
-  /** `which`: of the kernel's four; `entryWords`: 4 of frames with a length, 2 of frames alone. */
+  /**
+   * `which` selects one of the four rings. `entryWords` is 4 for descriptors with a length and 2 for plain
+   * addresses.
+   */
   constructor(fd: number, which: number, count: number, entryWords: number, offsets: readonly number[]) {
     const [producer, consumer, entries] = offsets as [number, number, number]
     const mapped = mapMemory(entries + count * entryWords * 4, fd, PAGES[which]!)
@@ -82,7 +88,7 @@ class Ring {
 }
 
 export type XdpLimits = {
-  /** Datagrams a turn, of each IP version. */
+  /** Maximum number of datagrams per iteration and IP version. */
   readonly batch: number
   readonly answerBytes: number
   readonly seed: number
@@ -90,23 +96,28 @@ export type XdpLimits = {
 
 export class XdpQueue {
   readonly fd: number
-  /** IPv4 first: it asks the kernel for both. */
-  readonly sides: readonly [Side, Side]
+  /**
+   * The IPv4 and the IPv6 socket. Receiving on the IPv4 one reads the ring for both, so it must be polled
+   * first.
+   */
+  readonly sides: readonly [FamilySocket, FamilySocket]
   private readonly frames: Frames
   private readonly memory: Mapped
   private readonly receiving: Ring
   private readonly sending: Ring
   private readonly fill: Ring
   private readonly completion: Ring
-  /** Frames to send from, by address. */
+  /** Addresses of the free send frames. */
   private readonly free = new Int32Array(SEND_FRAMES)
   private freeCount = 0
-  /** Frames that have come beyond those that were received. */
+  /** Number of frames left in the RX ring after the last `receive`. */
   more = 0
 
-  /** Takes over the bare socket of a queue. Throws when the kernel refuses a step, and closes it. */
-  constructor(place: XdpPlace, queue: number, limits: XdpLimits) {
-    this.fd = place.sockets[queue]!
+  /**
+   * Configures and binds the socket of a queue. If the kernel rejects a step, closes the socket and throws.
+   */
+  constructor(attachment: XdpAttachment, queue: number, limits: XdpLimits) {
+    this.fd = attachment.sockets[queue]!
     const bytes = (RECEIVE_FRAMES + SEND_FRAMES) * FRAME_BYTES
     const memory = mapMemory(bytes)
     if (memory === null) throw new Error(`packet memory: ${errorName()}`)
@@ -121,7 +132,7 @@ export class XdpQueue {
     this.set(COMPLETION_RING, SEND_FRAMES)
     this.set(RECEIVE_RING, RECEIVE_FRAMES)
     this.set(SEND_RING, SEND_FRAMES)
-    // struct xdp_mmap_offsets: of each ring producer, consumer, entries, flags, 64 bits each.
+    // struct xdp_mmap_offsets has four 64-bit fields per ring: producer, consumer, entries and flags.
     scratch[64] = 128
     this.call('the rings', getsockopt(this.fd, SOL_XDP, MMAP_OFFSETS, scratchAddress, scratchAddress + 256))
     const offsets = [0, 8, 16, 24].map((at) => [scratch[at]!, scratch[at + 2]!, scratch[at + 4]!])
@@ -129,19 +140,22 @@ export class XdpQueue {
     this.sending = new Ring(this.fd, 1, SEND_FRAMES, 4, offsets[1]!)
     this.fill = new Ring(this.fd, 2, RECEIVE_FRAMES, 2, offsets[2]!)
     this.completion = new Ring(this.fd, 3, SEND_FRAMES, 2, offsets[3]!)
-    this.frames = new Frames(memory.buffer, place.port, limits.seed)
+    this.frames = new Frames(memory.buffer, attachment.port, limits.seed)
     for (let i = 0; i < RECEIVE_FRAMES; i++) this.recycle(i * FRAME_BYTES)
     Atomics.store(this.fill.words, this.fill.producer, this.fill.at)
     for (let i = 0; i < SEND_FRAMES; i++)
       this.free[this.freeCount++] = (RECEIVE_FRAMES + i) * FRAME_BYTES + (i % FIRST_LINES) * 64 + HEADROOM
-    this.sides = [new Side(this, 4, place.port, limits), new Side(this, 6, place.port, limits)]
-    // struct sockaddr_xdp: family and flags, interface, queue, descriptor of shared memory.
-    scratch.set([AF_XDP | ((XDP_COPY | XDP_USE_NEED_WAKEUP) << 16), place.index, queue, 0])
+    this.sides = [
+      new FamilySocket(this, 4, attachment.port, limits),
+      new FamilySocket(this, 6, attachment.port, limits),
+    ]
+    // struct sockaddr_xdp: family and flags, interface, queue, shared UMEM descriptor.
+    scratch.set([AF_XDP | ((XDP_COPY | XDP_USE_NEED_WAKEUP) << 16), attachment.index, queue, 0])
     this.call('bind', bind(this.fd, scratchAddress, 16))
     scratch[0] = SEND_BUDGET
     setsockopt(this.fd, SOL_XDP, MAX_TX_SKB_BUDGET, scratchAddress, 4)
-    // From now on frames come here.
-    setEntry(place.map, new Uint32Array([queue]), new Uint32Array([this.fd]))
+    // From here on, the program redirects this queue's frames to the socket.
+    setEntry(attachment.map, new Uint32Array([queue]), new Uint32Array([this.fd]))
   }
 
   private set(option: number, value: number): void {
@@ -153,20 +167,20 @@ export class XdpQueue {
     if (result === 0) return
     const code = errorName()
     close(this.fd)
-    const mend = code === 'ENOBUFS' ? ': more memory must be lockable (ulimit -l, LimitMEMLOCK=infinity)' : ''
-    throw new Error(`${step} says ${code}${mend}`)
+    const hint = code === 'ENOBUFS' ? ': more memory must be lockable (ulimit -l, LimitMEMLOCK=infinity)' : ''
+    throw new Error(`${step} says ${code}${hint}`)
   }
 
-  /** What the kernel has, sorted into both inboxes. */
+  /** Reads a batch from the RX ring and sorts it into both inboxes. */
   receive(): void {
     const [four, six] = this.sides
-    // Nobody has looked at those yet.
+    // The IPv6 inbox has not been consumed yet.
     if (six.count > 0) return
     const { receiving, frames } = this
     const { words, entries, mask } = receiving
-    const there = (Atomics.load(words, receiving.producer) - receiving.at) | 0
-    const n = Math.min(there, four.inbox.slots)
-    this.more = there - n
+    const available = (Atomics.load(words, receiving.producer) - receiving.at) | 0
+    const n = Math.min(available, four.inbox.slots)
+    this.more = available - n
     if (n === 0) return
     for (let i = 0; i < n; i++) frames.readAhead(words[entries + ((receiving.at + i) & mask) * 4]!)
     for (let i = 0; i < n; i++) {
@@ -182,7 +196,7 @@ export class XdpQueue {
     Atomics.store(this.fill.words, this.fill.producer, this.fill.at)
   }
 
-  /** The kernel may receive into it again, once the fill ring's end is published. */
+  /** Returns a frame to the fill ring. The kernel sees it once the producer counter is published. */
   private recycle(frame: number): void {
     const { fill } = this
     const entry = fill.entries + (fill.at & fill.mask) * 2
@@ -191,7 +205,7 @@ export class XdpQueue {
     fill.at = (fill.at + 1) | 0
   }
 
-  /** Returns how many there was room for. */
+  /** Sends the outbox. Returns the number of responses processed before the free frames ran out. */
   send(outbox: Outbox): number {
     const n = outbox.count
     outbox.count = 0
@@ -220,7 +234,7 @@ export class XdpQueue {
     return sent
   }
 
-  /** Frames that have left are free again. */
+  /** Moves completed send frames back to the free list. */
   private reap(): void {
     const { completion, free } = this
     const { words, entries, mask } = completion
@@ -231,7 +245,9 @@ export class XdpQueue {
     Atomics.store(words, completion.consumer, end)
   }
 
-  /** What the kernel does not take now stays in the ring, and leaves by the next call or poll(2). */
+  /**
+   * Submits the TX ring. Frames that the kernel does not take now are sent by the next call or by poll(2).
+   */
   private flush(): void {
     const { words, producer, consumer, at } = this.sending
     Atomics.store(words, producer, at)
@@ -242,14 +258,17 @@ export class XdpQueue {
     }
   }
 
-  /** Nothing of it may be used any more. The kernel lets go of the queue when nobody maps its rings. */
+  /**
+   * Closes the socket and unmaps its memory, which must not be used afterwards. The kernel releases the queue
+   * only when the rings are unmapped.
+   */
   close(): void {
     close(this.fd)
     for (const { mapped } of [this.receiving, this.sending, this.fill, this.completion]) unmapMemory(mapped)
     unmapMemory(this.memory)
   }
 
-  /** struct xdp_statistics: dropped, two of bad entries, receive ring full; 64 bits each. */
+  /** Returns rx_dropped + rx_ring_full, the first and fourth 64-bit field of struct xdp_statistics. */
   drops(): number {
     scratch[64] = 48
     if (getsockopt(this.fd, SOL_XDP, STATISTICS, scratchAddress, scratchAddress + 256) !== 0) return 0
@@ -257,8 +276,8 @@ export class XdpQueue {
   }
 }
 
-/** One of the two sockets. */
-class Side implements UdpSocket {
+/** The queue's virtual socket for one IP version. */
+class FamilySocket implements UdpSocket {
   readonly fd: number
   readonly family: 4 | 6
   readonly port: number
@@ -267,7 +286,7 @@ class Side implements UdpSocket {
   readonly outbox: Outbox
   readonly sendErrors = 0
   readonly quickToAsk = true
-  /** In the inbox, not yet received. */
+  /** Number of datagrams in the inbox that `receive` has not returned yet. */
   count = 0
   private readonly queue: XdpQueue
 

@@ -1,4 +1,5 @@
-// The cases of every UDP socket over AF_XDP: real frames over a cable between two network namespaces.
+// Runs the shared UDP socket tests over AF_XDP, with real frames on a veth pair between two network
+// namespaces.
 
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
@@ -9,28 +10,28 @@ import { TestClient } from '../client.case.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { socketCases } from '../socket.case.ts'
 import { createEventFd, startUdpWorkers, type UdpOptions } from '../start.ts'
-import { CABLE, ENDS, openNamespaces } from './namespaces.case.ts'
+import { ENDS, openNamespaces, SERVER_INTERFACE } from './namespaces.case.ts'
 
 const { reason, atServer, close } = await openNamespaces()
 
 if (atServer === undefined) test('AF_XDP', { skip: reason }, () => {})
 else {
-  const { attach, detach, XdpMissing } = await import('./attach.ts')
+  const { attach, detach, XdpUnavailableError } = await import('./attach.ts')
   after(() => close())
   let port = 20_000
   const start = (options: UdpOptions) =>
     atServer(async () => {
       const at = options.port === 0 ? ++port : options.port
-      // A second tracker has no place at the interface, and fails by its ordinary socket.
-      const xdp = options.port === 0 ? attach(CABLE, at) : null
+      // A second tracker cannot attach to the interface, so let it fail on its regular socket.
+      const xdp = options.port === 0 ? attach(SERVER_INTERFACE, at) : null
       const workers = await startUdpWorkers({ ...options, port: at, xdp })
       assert.deepEqual(workers.xdp, { queues: 1, faults: [] })
       return workers
     })
   socketCases('xdp', { useDgram: false, answersFromAsked: true, ends: ENDS, start })
 
-  test('what the program drops is in the counters of the workers, who never see it', async (t) => {
-    // A later look would find the addresses of the client's end, where this thread is.
+  test('counts datagrams that the XDP program drops, although no worker receives them', async (t) => {
+    // Disable the periodic sync, which would see the addresses of this thread's client namespace.
     t.mock.timers.enable({ apis: ['setInterval'] })
     const { store, buffers, controlBuffer: control } = new LocalReplica(16 << 20)
     changeNetworks(store, 'add', 0, parseNetwork(ENDS.othersNetwork)!)
@@ -45,15 +46,16 @@ else {
     assert.deepEqual({ received, deniedNetwork, batches }, { received: 1, deniedNetwork: 1, batches: 0 })
   })
 
-  test('a program that is there already stays, and the reason says so', async () => {
+  test('does not replace an attached program, and explains why attaching failed', async () => {
     await atServer(async () => {
-      const first = attach(CABLE, 1)
+      const first = attach(SERVER_INTERFACE, 1)
       assert.throws(
-        () => attach(CABLE, 2),
-        (error) => error instanceof XdpMissing && /another program has vb already/.test(error.message),
+        () => attach(SERVER_INTERFACE, 2),
+        (error) =>
+          error instanceof XdpUnavailableError && /another program has vb already/.test(error.message),
       )
       detach(first)
-      detach(attach(CABLE, 2))
+      detach(attach(SERVER_INTERFACE, 2))
       assert.throws(() => attach('nowhere0', 2), /no interface nowhere0.*--udp-interface/)
     })
   })
