@@ -19,13 +19,28 @@ const NARROW = 20
 export function newCommand(name: string, description: string): Command {
   return new Command(name)
     .description(description)
-    .addHelpOption(new Flag('-h, --help', 'Show this.').helpGroup('Help:'))
+    .addHelpOption(new Flag('-h, --help', 'Show this help.').helpGroup('Help:'))
     .helpCommand(false)
     .showSuggestionAfterError(true)
     .allowExcessArguments(false)
     .configureHelp({ showGlobalOptions: false, minWidthToWrap: NARROW })
     .configureOutput({ outputError: () => {}, getOutHelpWidth: () => process.stdout.columns || WIDE })
     .exitOverride()
+}
+
+/** Leaves the `advanced` flags out of `--help`, and adds `--help-all`, which shows them too. */
+export function addHelpAll(command: Command, advanced: readonly Flag[]): void {
+  let showAll = false
+  command
+    .addOption(new Flag('--help-all', `Show all options (${advanced.length} more).`).helpGroup('Help:'))
+    .on('option:help-all', () => {
+      showAll = true
+      command.help()
+    })
+    // Hide them only now, because commander does not suggest hidden flags for a typo.
+    .on('beforeHelp', () => {
+      for (const flag of advanced) flag.hideHelp(!showAll)
+    })
 }
 
 /** `help agent add` and `agent help add` mean `agent add --help`; `groups`: commands that have commands. */

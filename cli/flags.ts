@@ -2,7 +2,8 @@
 // Refuses: deciding what a value means (layers.ts does), and ending the process.
 
 import { readFileSync } from 'node:fs'
-import { type Command, Flag, UsageError } from './command.ts'
+import { addFlagAliases, flagWarnings } from './aliases.ts'
+import { addHelpAll, type Command, Flag, UsageError } from './command.ts'
 import { fileFault } from './complain.ts'
 import { CONFIG_FILE_BYTES, type Layered, layer, type NamedText, type Sources } from './layers.ts'
 import { defaultText, printConfig } from './manual.ts'
@@ -14,6 +15,8 @@ export function addFlags<C>(
   table: OptionTable<C>,
   keys: readonly Key<C>[] = keysOf(table),
 ): Command {
+  const isWhole = keys.length === keysOf(table).length
+  const advanced: Flag[] = []
   for (const [group, title] of Object.entries(table.groups))
     for (const key of keys) {
       const { flag, type, sentence, group: own } = optionOf(table, key)
@@ -26,21 +29,23 @@ export function addFlags<C>(
       if (type.list)
         option.argParser((raw: string, before: readonly string[] | undefined) => [...(before ?? []), raw])
       command.addOption(option.helpGroup(`${title}:`))
+      if (isWhole && table.common?.includes(key) === false) advanced.push(option)
       if (type.bare) command.addOption(new Flag(`--no-${flag}`).hideHelp())
     }
   command.addOption(
     new Flag(
       '--config <file>',
-      `YAML or JSON file with the same names. [${variableOf(table, 'config')}]`,
+      `Read options from a YAML or JSON file; its keys are the flag names. [${variableOf(table, 'config')}]`,
     ).helpGroup('Configuration:'),
   )
-  if (keys.length === keysOf(table).length)
+  if (isWhole)
     command.addOption(
-      new Flag('--print-config', 'Print all options with their values and sources, and end.').helpGroup(
+      new Flag('--print-config', 'Print all options with their values and sources, and exit.').helpGroup(
         'Configuration:',
       ),
     )
-  return command
+  if (advanced.length > 0) addHelpAll(command, advanced)
+  return addFlagAliases(command, table.aliases ?? {})
 }
 
 const limitsOf = (limits: string): string => `${limits[0]!.toUpperCase()}${limits.slice(1)}.`
@@ -49,6 +54,8 @@ export type Configured<C> = {
   readonly config: C
   readonly sources: Sources<C>
   readonly file: string | null
+  /** One message for each deprecated flag, variable, key or value. The caller logs or prints them. */
+  readonly warnings: readonly string[]
   /** `--print-config` was given: this is what to print. */
   readonly print: string | null
   /** The same, below what was changed since. */
@@ -75,12 +82,13 @@ export function configOf<C>(
   const file =
     path === undefined || path === '' ? null : { path, text: readConfigFile(path, `--config ${path}`) }
   const below = (changed: NamedText | null): Layered<C> => layer(table, { flags, environment, file, changed })
-  const { config, sources } = told(below(changedOf(told(below(null)).config)))
+  const { config, sources, warnings } = told(below(changedOf(told(below(null)).config)))
   const wanted = command.getOptionValue('printConfig') === true
   return {
     config,
     sources,
     file: file?.path ?? null,
+    warnings: [...flagWarnings(command), ...warnings],
     print: wanted ? printConfig(table, config, sources, file?.path ?? null) : null,
     below,
   }

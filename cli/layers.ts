@@ -4,6 +4,7 @@
 
 import * as v from 'valibot'
 import { parse } from 'yaml'
+import { currentName, deprecation } from './aliases.ts'
 import { suggestion } from './nearest.ts'
 import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
 
@@ -24,7 +25,13 @@ export type NamedText = { readonly path: string; readonly text: string }
 export type Sources<C> = ReadonlyMap<Key<C>, Source>
 
 export type Layered<C> =
-  | { readonly ok: true; readonly config: C; readonly sources: Sources<C> }
+  | {
+      readonly ok: true
+      readonly config: C
+      readonly sources: Sources<C>
+      /** One message for each deprecated variable, key or value. */
+      readonly warnings: readonly string[]
+    }
   | { readonly ok: false; readonly faults: readonly string[] }
 
 /** Largest configuration file, bytes. */
@@ -32,11 +39,14 @@ export const CONFIG_FILE_BYTES = 1024 * 1024
 
 export function layer<C>(table: OptionTable<C>, given: Given<C>): Layered<C> {
   const faults: string[] = []
+  const warnings: string[] = []
   const values = new Map<Key<C>, unknown>()
   const sources = new Map<Key<C>, Source>()
   const set = (key: Key<C>, raw: unknown, source: Source, shown: string): void => {
-    const { type } = optionOf(table, key)
-    const read = v.safeParse(type.schema, raw)
+    const { flag, type } = optionOf(table, key)
+    const value = typeof raw === 'string' ? currentName(table.aliases?.values?.[flag], raw) : raw
+    if (!Object.is(value, raw)) warnings.push(`${shown}: ${deprecation(`the value ${raw}`, String(value))}`)
+    const read = v.safeParse(type.schema, value)
     if (!read.success) faults.push(`${shown} is ${JSON.stringify(raw)}: it must be ${type.limits}`)
     else {
       values.set(key, read.output)
@@ -48,13 +58,13 @@ export function layer<C>(table: OptionTable<C>, given: Given<C>): Layered<C> {
     sources.set(key, 'default')
   }
   if (given.file !== null)
-    for (const [key, raw] of fileKeys(table, given.file.path, given.file.text, faults))
+    for (const [key, raw] of fileKeys(table, given.file.path, given.file.text, faults, warnings))
       set(key, raw, 'file', `${given.file.path}: ${optionOf(table, key).flag}`)
-  for (const [key, raw] of variables(table, given.environment, faults))
+  for (const [key, raw] of variables(table, given.environment, faults, warnings))
     set(key, raw, 'environment', variableOf(table, optionOf(table, key).flag))
   for (const [key, raw] of given.flags) set(key, raw, 'flag', `--${optionOf(table, key).flag}`)
   if (given.changed)
-    for (const [key, raw] of fileKeys(table, given.changed.path, given.changed.text, faults))
+    for (const [key, raw] of fileKeys(table, given.changed.path, given.changed.text, faults, warnings))
       set(key, raw, 'page', `${given.changed.path}: ${optionOf(table, key).flag}`)
   const told = Object.fromEntries(values) as C
   const config = table.derive(told, (key) => sources.get(key) === 'default')
@@ -62,7 +72,7 @@ export function layer<C>(table: OptionTable<C>, given: Given<C>): Layered<C> {
     const fault = table.fault(config)
     if (fault !== null) faults.push(fault)
   }
-  return faults.length > 0 ? { ok: false, faults } : { ok: true, config, sources }
+  return faults.length > 0 ? { ok: false, faults } : { ok: true, config, sources, warnings }
 }
 
 /** One value of an option from its text; undefined if it is out of its limits. */
@@ -76,6 +86,7 @@ function fileKeys<C>(
   path: string,
   text: string,
   faults: string[],
+  warnings: string[],
 ): [Key<C>, unknown][] {
   if (Buffer.byteLength(text) > CONFIG_FILE_BYTES) {
     faults.push(`${path} has more than ${CONFIG_FILE_BYTES} bytes`)
@@ -97,7 +108,11 @@ function fileKeys<C>(
   const byFlag = new Map(keysOf(table).map((key) => [optionOf(table, key).flag, key]))
   const found: [Key<C>, unknown][] = []
   for (const [name, raw] of members) {
-    const key = byFlag.get(name)
+    const current = currentName(table.aliases?.options, name)
+    if (current !== name) warnings.push(`${path}: ${deprecation(name, current)}`)
+    // If the file has both names, the current one wins.
+    if (current !== name && members.some(([other, value]) => other === current && value !== null)) continue
+    const key = byFlag.get(current)
     if (key === undefined) faults.push(`${path}: unknown key ${name}${suggestion(name, [...byFlag.keys()])}`)
     // A key without a value says nothing: templates write them so.
     else if (raw !== null) found.push([key, raw])
@@ -124,14 +139,22 @@ function variables<C>(
   table: OptionTable<C>,
   environment: Given<C>['environment'],
   faults: string[],
+  warnings: string[],
 ): [Key<C>, unknown][] {
   const byVariable = new Map(keysOf(table).map((key) => [variableOf(table, optionOf(table, key).flag), key]))
   const known = [...byVariable.keys(), ...table.otherVariables]
   const others = (table.otherSections ?? []).map((section) => `${variableOf(table, section)}_`)
+  const renames = Object.fromEntries(
+    Object.entries(table.aliases?.options ?? {}).map((names) => names.map((flag) => variableOf(table, flag))),
+  )
   const found: [Key<C>, unknown][] = []
   for (const [name, raw] of Object.entries(environment)) {
     if (!name.startsWith(`${table.prefix}_`) || raw === undefined || isServiceLink(name, raw)) continue
-    const key = byVariable.get(name)
+    const current = currentName(renames, name)
+    if (current !== name) warnings.push(deprecation(name, current))
+    // If both variables are set, the current one wins.
+    if (current !== name && environment[current] !== undefined) continue
+    const key = byVariable.get(current)
     if (key !== undefined) found.push([key, raw])
     else if (others.some((prefix) => name.startsWith(prefix))) continue
     else if (!table.otherVariables.includes(name))

@@ -1,6 +1,7 @@
 // A table of options: everything a program can be told, from which flags, variables, files, help, manual and
 // completion are made. Refuses: any option of its own; each program brings its table.
 
+import type { Aliases } from './aliases.ts'
 import type { OptionType } from './values.ts'
 
 export type Option<T> = {
@@ -32,6 +33,10 @@ export type OptionTable<C> = {
   readonly otherSections?: readonly string[]
   /** The programs that take these options, as in `skep tracker and skep start`. */
   readonly programs: string
+  /** The options that `--help` shows; `--help-all` shows the rest. If absent, `--help` shows every option. */
+  readonly common?: readonly Key<C>[]
+  /** Deprecated option names and values that are still accepted: an entry of `ALIASES`. */
+  readonly aliases?: Aliases
   /** Fills in what follows from other options and was not said. */
   readonly derive: (config: C, isDefault: (key: Key<C>) => boolean) => C
   /** The first thing in which options contradict each other, as a sentence; null: nothing does. */
