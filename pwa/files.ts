@@ -40,8 +40,7 @@ const NOTHING = Buffer.alloc(0)
 const PARTS = 'assets/'
 /** What names parts. */
 const NAMING = /\.(html|js)$/
-const MISSING =
-  'This installation has no page: "npm --prefix pwa ci && npm --prefix pwa run build" makes it.\n'
+const MISSING = 'The web UI is not built. Run "npm --prefix pwa ci && npm --prefix pwa run build".\n'
 
 export class PageFiles {
   private readonly files = new Map<string, File>()

@@ -6,7 +6,7 @@ export const manifest: Partial<ManifestOptions> = {
   id: '/',
   name: 'Skep',
   short_name: 'Skep',
-  description: 'Transfers and trackers of a Skep',
+  description: 'Manage Skep torrents and tracker clusters',
   start_url: '/',
   display: 'standalone',
   background_color: '#15130f',

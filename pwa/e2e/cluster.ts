@@ -70,7 +70,7 @@ export const leaderKilled: Scenario = {
       .filter({ hasText: /leads 3 replicas/ })
       .waitFor()
     const seconds = ((performance.now() - from) / 1000).toFixed(1)
-    await page.getByText('Does not answer').waitFor()
+    await page.getByText('Unreachable').waitFor()
     const change = await page
       .getByText(/after .* without a leader/)
       .first()
@@ -123,9 +123,9 @@ export const trackerPage: Scenario = {
       await page.getByRole('button', { name: 'Connect' }).click()
     }
     await enter('wrong-token-of-nobody')
-    await page.getByText('This cluster does not take that token.').waitFor()
+    await page.getByText('Invalid token.').waitFor()
     await enter(token)
-    await page.getByText(/leads alone/).waitFor()
+    await page.getByText(/is the only replica/).waitFor()
     // A reader looks: the tracker refuses the rest.
     await page.getByRole('list', { name: 'Replicas' }).getByRole('link').click()
     await page.getByRole('button', { name: 'Stop' }).click()
@@ -136,7 +136,7 @@ export const trackerPage: Scenario = {
     const heard = await everyScreenIsHeard(world, { address }, async (fresh) => {
       await fresh.getByLabel('Token').fill(token)
       await fresh.getByRole('button', { name: 'Connect' }).click()
-      await fresh.getByText(/leads alone/).waitFor()
+      await fresh.getByText(/is the only replica/).waitFor()
       return ['#/cluster', '#/cluster/swarms', '#/cluster/replicas/r0']
     })
     return `"${refused}"; ${heard}`

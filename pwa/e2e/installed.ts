@@ -55,8 +55,7 @@ export const launched: Scenario = {
     )
     await system.send('PWA.launchFilesInApp', { manifestId, files: [file] })
     await until('the file waits to be added', 20_000, async () => {
-      for (const each of context.pages())
-        if (await each.getByText('One .torrent file').isVisible()) return true
+      for (const each of context.pages()) if (await each.getByText('1 .torrent file').isVisible()) return true
       return undefined
     })
     return 'no fault of the manifest; both wait on the screen for new torrents'
@@ -109,7 +108,7 @@ export const shared: Scenario = {
     }`)
     await page.locator('#shared').setInputFiles(file)
     await page.evaluate(`document.querySelector('#shared').form.submit()`)
-    await page.getByText('One .torrent file').waitFor()
+    await page.getByText('1 .torrent file').waitFor()
     await page.getByRole('button', { name: 'Download' }).click()
     await page.getByRole('heading', { name: 'letter.txt' }).waitFor()
     return 'letter.torrent'

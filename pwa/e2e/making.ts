@@ -18,8 +18,8 @@ export const made: Scenario = {
     await page.getByRole('button', { name: /^\/.*downloads$/ }).click()
     await page.getByRole('button', { name: 'Choose: mine.txt' }).click()
     await page.getByLabel('Private').check()
-    await page.getByLabel('Trackers, one a line').fill('http://tracker.invalid/KEY/announce')
-    await page.getByLabel('Size of pieces').selectOption('1 MiB')
+    await page.getByLabel('Tracker URLs, one per line').fill('http://tracker.invalid/KEY/announce')
+    await page.getByLabel('Piece size').selectOption('1 MiB')
     if ((await page.getByLabel('Format').inputValue()) !== 'v1') throw new Error('the default is not v1')
     await page.getByLabel('Format').selectOption('hybrid')
     await fits(page)
@@ -41,18 +41,18 @@ export const made: Scenario = {
 }
 
 export const slowed: Scenario = {
-  name: '"Slow down" asks for limits when none are set, and never raises a limit',
+  name: 'the alternative speed button asks for limits when none are set, and never raises a limit',
   async play(world: World) {
     const agent = await world.agent('slowed', ['--max-up', '100kB'])
     const refusal = await agent.tell('limit', '--alternative', 'on').catch(String)
     if (!refusal.includes('no alternative limit is set')) throw new Error(`the CLI printed: ${refusal}`)
     const page = await world.page(agent, PHONE)
-    await page.getByRole('button', { name: 'Slow down' }).click()
+    await page.getByRole('button', { name: 'Use alternative limits' }).click()
     const dialog = page.getByRole('dialog')
     await dialog.getByLabel('Download speed').selectOption('500000')
     await fits(page)
-    await dialog.getByRole('button', { name: 'Slow down' }).click()
-    await page.getByRole('button', { name: 'Slow down', pressed: true }).waitFor()
+    await dialog.getByRole('button', { name: 'Use alternative limits' }).click()
+    await page.getByRole('button', { name: 'Use alternative limits', pressed: true }).waitFor()
     const active = (await agent.tell('limit')).split('\n').at(-1)!
     if (/none|no limit/.test(active)) throw new Error(`a limit is missing: ${active}`)
     return active
@@ -76,7 +76,7 @@ export const moved: Scenario = {
     const path = join(agent.downloads, 'music/song.bin')
     // Half of it is no longer what it was.
     writeFileSync(path, Buffer.concat([readFileSync(path).subarray(0, 1 << 17), Buffer.alloc(1 << 17)]))
-    await page.getByRole('button', { name: 'Check' }).click()
+    await page.getByRole('button', { name: 'Verify' }).click()
     await page.getByText('50 % of 262 kB').waitFor()
     return 'half of song.bin was wrong'
   },
@@ -112,7 +112,7 @@ export const handed: Scenario = {
       dataTransfer.items.add(new File(['d'], 'a.torrent'))
       document.body.dispatchEvent(new DragEvent('drop', { dataTransfer, bubbles: true }))
     }`)
-    await page.getByText('One .torrent file').waitFor()
+    await page.getByText('1 .torrent file').waitFor()
     return 'a link and a file'
   },
 }

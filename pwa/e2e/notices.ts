@@ -68,9 +68,9 @@ export const notified: Scenario = {
     const page = await installedPage(world, here.address, subscribing(service.place('localhost')))
     const deliver = await deliverer(page.context(), page)
     await page.getByRole('link', { name: 'Settings' }).click()
-    await page.getByLabel('Tell me on this device').check()
+    await page.getByLabel('Enable notifications on this device').check()
     await page.getByRole('button', { name: 'Send a test' }).click()
-    await page.getByText('It should arrive at once').waitFor()
+    await page.getByText('Test notification sent').waitFor()
     await deliver((await service.message(0)).text)
     await shown(page, 'Skep')
 
@@ -110,7 +110,7 @@ export const clusterTells: Scenario = {
     await tellAgent(join(dataDir, 'agent'), ['publish', song])
     await page.getByText('choir.flac').waitFor()
     await page.getByRole('link', { name: 'Settings' }).click()
-    await page.getByLabel('Tell me on this device').check()
+    await page.getByLabel('Enable notifications on this device').check()
     await page.getByText('From your cluster').waitFor()
     const known = (name: string): boolean => {
       const path = join(dataDir, name, 'push.json')
@@ -118,7 +118,7 @@ export const clusterTells: Scenario = {
     }
     const names = ['r0', 'r1', 'r2']
     await until('all replicas know', 20_000, async () => (names.every(known) ? true : undefined))
-    await page.getByLabel('Tell me on this device').uncheck()
+    await page.getByLabel('Enable notifications on this device').uncheck()
     await until('all replicas forget', 20_000, async () => (names.some(known) ? undefined : true))
     return 'three replicas; forgotten when it was turned off'
   },
@@ -158,7 +158,7 @@ export const saved: Scenario = {
     await page.goto(agent.address)
     await page.getByText('one.bin').waitFor()
     await page.getByRole('link', { name: 'Settings' }).click()
-    await page.getByLabel('Save data').check()
+    await page.getByLabel('Data saver').check()
     await page.getByRole('link', { name: 'Transfers' }).click()
     await published(agent, 'two.bin', 1 << 16)
     await page.getByText('two.bin').waitFor()

@@ -37,11 +37,11 @@ export const relayed: Scenario = {
     await page.getByRole('link', { name: 'Settings' }).click()
     const { code } = await offerOf(work!)
     const enter = async (text: string): Promise<void> => {
-      await page.getByLabel('Address of an agent').fill(text)
+      await page.getByLabel('Agent URL').fill(text)
       await page.getByRole('button', { name: 'Open' }).click()
     }
     await enter(`${code.slice(0, 2)}${code[2] === '7' ? '8' : '7'}${code.slice(3)}`)
-    await page.getByRole('alert').getByText('This code is wrong').waitFor()
+    await page.getByRole('alert').getByText('Invalid code').waitFor()
     await enter(code)
     await page.getByText('two.bin').waitFor()
     // Both in one list, each with whose it is.
@@ -72,7 +72,7 @@ export const relayed: Scenario = {
     // The agent beside the cluster hands its own page on to them.
     const beside = await world.page({ address }, PHONE)
     await beside.getByRole('link', { name: 'Settings' }).click()
-    await beside.getByLabel('Address of an agent').fill((await offerOf(work!)).relayed)
+    await beside.getByLabel('Agent URL').fill((await offerOf(work!)).relayed)
     await beside.getByRole('button', { name: 'Open' }).click()
     await beside.getByText('two.bin').waitFor()
     return `their replica was killed; what was new ${seconds} s later was there`

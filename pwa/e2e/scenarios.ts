@@ -71,11 +71,11 @@ const tunnel: Scenario = {
     agent.kill()
     await page.getByText('No connection to the agent').waitFor()
     await pause.click()
-    await page.getByText('Waits for the agent').waitFor()
+    await page.getByText('Waiting for the agent').waitFor()
     // Opened again in the tunnel: the page comes from the worker, the command from the outbox.
     await page.reload()
     await page.getByText('song.bin').waitFor()
-    await page.getByText(/As of/).waitFor()
+    await page.getByText(/Last updated/).waitFor()
     await agent.start()
     await page.getByRole('button', { name: 'Resume: song.bin' }).waitFor()
     const [row] = JSON.parse(await agent.tell('list', '--json')) as { state: string }[]
@@ -129,7 +129,7 @@ const devices: Scenario = {
     // The same address elsewhere, and then another code by hand.
     const other = await (await world.context(DESKTOP)).newPage()
     await other.goto(offer.address)
-    await other.getByRole('alert').getByText('used already').waitFor()
+    await other.getByRole('alert').getByText('already been used').waitFor()
     const { code } = JSON.parse(await agent.tell('pair', '--json')) as { code: string }
     await other.getByLabel('Code').fill(`${code.slice(0, 4)} ${code.slice(4).toLowerCase()}`)
     await other.getByRole('button', { name: 'Connect' }).click()
@@ -138,9 +138,9 @@ const devices: Scenario = {
     const [lost] = JSON.parse(await agent.tell('devices', '--json')) as { name: string }[]
     await other.getByRole('button', { name: `Revoke: ${lost!.name}`, exact: true }).click()
     await other.getByRole('dialog').getByRole('button', { name: 'Revoke' }).click()
-    await phone.getByText('it was revoked').waitFor()
+    await phone.getByText('This device was revoked').waitFor()
     await phone.reload()
-    await phone.getByText('it was revoked').waitFor()
+    await phone.getByText('This device was revoked').waitFor()
     if ((await phone.getByText('mine.bin').count()) > 0) throw new Error('a lost phone still shows torrents')
     return `${lost!.name} came and went`
   },
@@ -154,7 +154,7 @@ const another: Scenario = {
     const page = await world.page(home, PHONE)
     await page.getByRole('link', { name: 'Settings' }).click()
     const { address } = JSON.parse(await away.tell('pair', '--json')) as { address: string }
-    await page.getByLabel('Address of an agent').fill(address)
+    await page.getByLabel('Agent URL').fill(address)
     await page.getByRole('button', { name: 'Open' }).click()
     await page.getByText('there.bin').waitFor()
     await page.goto(`${home.control}/#/settings`)
@@ -174,7 +174,7 @@ const refused: Scenario = {
     mkdirSync(path)
     const page = await world.page(agent, PHONE)
     await page.getByRole('link', { name: 'Settings' }).click()
-    const why = await page.getByText(/^Not done: /).textContent()
+    const why = await page.getByText(/^Failed: /).textContent()
     await page.getByLabel('Language').selectOption('Español')
     await page.getByRole('heading', { name: 'Ajustes' }).waitFor()
     return why!.split(',')[0]!
@@ -209,7 +209,7 @@ const several: Scenario = {
     await page.keyboard.press('ArrowDown')
     await page.keyboard.press('Control+Enter')
     await page.getByRole('checkbox', { name: 'three.bin' }).check()
-    await page.getByRole('region', { name: 'Select several' }).getByRole('button', { name: 'Pause' }).click()
+    await page.getByRole('region', { name: 'Select torrents' }).getByRole('button', { name: 'Pause' }).click()
     await page.getByRole('button', { name: 'Close' }).click()
     await page.getByRole('button', { name: 'Resume: two.bin' }).waitFor()
     await page.getByRole('button', { name: 'Resume: three.bin' }).waitFor()

@@ -123,7 +123,7 @@ async function open(page: Page, screen: Screen): Promise<void> {
   await page.evaluate(`location.hash = ${JSON.stringify(address)}`)
   await settled(page)
   if (screen === 'select') {
-    await page.getByRole('button', { name: 'Select several' }).click()
+    await page.getByRole('button', { name: 'Select torrents' }).click()
     for (const nth of [1, 2, 4]) await page.getByRole('checkbox').nth(nth).click()
     await page.evaluate("document.querySelector('.scrolls').scrollTop = 0")
   }

@@ -52,7 +52,7 @@ export const replicaStopped: Scenario = {
     const name = (await follower.textContent())!
     const port = http.get(name)!
     await follower.click()
-    await surely(page, 'Stop', 'It can be started again here')
+    await surely(page, 'Stop', 'Standby: you can start it again here')
     const role = (text: string) => page.getByRole('status').filter({ hasText: text })
     await role('Stopped').waitFor()
     const probes = [await probe(port, '/livez'), await probe(port, '/readyz')]
@@ -92,7 +92,7 @@ export const replicaStopped: Scenario = {
     const leader = list.getByRole('listitem').filter({ hasText: 'Leader' }).getByRole('link')
     const led = (await leader.textContent())!
     await leader.click()
-    await surely(page, 'Cause a failure', 'It stands still')
+    await surely(page, 'Inject a fault', 'Freeze the replica')
     await page.getByRole('link', { name: 'Back' }).click()
     await page
       .getByRole('status')

@@ -96,7 +96,7 @@ export const twoTabs: Scenario = {
     await first.goto(agent.address)
     await first.getByRole('link', { name: /kept.bin/ }).click()
     await first.getByRole('button', { name: 'Remove' }).click()
-    await first.getByLabel('Delete its files, too').check()
+    await first.getByLabel('Also delete downloaded files').check()
     await first.getByRole('dialog').getByRole('button', { name: 'Remove' }).click()
     const second = await context.newPage()
     await second.clock.install()
@@ -123,7 +123,7 @@ export const crossed: Scenario = {
     await pause.click()
     await agent.tell('remove', 'gone.bin')
     await page.context().setOffline(false)
-    const told = page.getByRole('status').filter({ hasText: 'Not done' })
+    const told = page.getByRole('status').filter({ hasText: 'Failed' })
     await told.waitFor()
     return `"${await told.textContent()}"`
   },

@@ -1,4 +1,4 @@
-// Asks for the alternative rate limits when "Slow down" is switched on and none are set.
+// Asks for the alternative rate limits when they are switched on and none are set.
 
 import type { Settings } from '@skep/wire/control.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
