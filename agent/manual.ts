@@ -33,7 +33,7 @@ export async function optionsDocument(): Promise<string> {
     "# The peer agent's options and metrics",
     '',
     'Every option of `skep agent`, and what its `/metrics` tells. This page is made from `agent/options.ts` and',
-    '`agent/metrics.ts` (`npm run docs`); a test fails when they differ. What it is and does: [agent.md](agent.md).',
+    '`agent/metrics.ts` (`npm run docs`); a test fails when they differ. See also [Use the agent](agent/usage.md).',
     '',
     'The same option can be given in four places; the first of these that names it wins:',
     '',

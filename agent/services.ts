@@ -1,6 +1,6 @@
-// What a cluster is told by its typed service (docs/services.md), so that it shows more than hashes and
-// addresses: name and size of what was published here, and the agent's own name. Refuses: to insist: other
-// trackers have no such service, and a cluster may let nobody in.
+// What a cluster is told by its typed service (docs/reference/tracker-api.md), so that it shows more than
+// hashes and addresses: name and size of what was published here, and the agent's own name. Refuses: to
+// insist: other trackers have no such service, and a cluster may let nobody in.
 
 import { setTimeout } from 'node:timers/promises'
 import { ticketOf } from '@skep/wire/announce-url.ts'

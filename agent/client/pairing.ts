@@ -84,7 +84,7 @@ export function invitation({ code, origins, local, relay }: PairingOffer, shown:
           `  From afar    ${far}`,
           `               Or open ${relay!.origin}${AGENTS_PATH} and enter the code there.`,
         ]),
-    ...(more === null || far !== null ? [] : [`               ${more} (docs/agent.md).`]),
+    ...(more === null || far !== null ? [] : [`               ${more} (docs/agent/remote-access.md).`]),
     ...drawn,
   ].join('\n')
 }

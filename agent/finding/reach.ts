@@ -1,8 +1,9 @@
 // Which addresses a torrent, a tracker, a redirect, a web seed or a page may make this machine reach. Whoever
 // writes a URL into a torrent may want the request to come from inside: to a router's page, to another
-// program on this machine, to a cloud's metadata (docs/agent.md). A name is looked up once, and the address
-// that was judged is the one that is dialled. Refuses: loopback, link-local, private and special addresses,
-// unless the user named that very host and port, or this machine is on that private network itself.
+// program on this machine, to a cloud's metadata (docs/agent/security.md). A name is looked up once, and the
+// address that was judged is the one that is dialled. Refuses: loopback, link-local, private and special
+// addresses, unless the user named that very host and port, or this machine is on that private network
+// itself.
 
 import { networkInterfaces } from 'node:os'
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'

@@ -48,7 +48,7 @@ export type Asking = {
 type Sent = { transaction: number; sentMs: number; dueMs: number; sent: number }
 
 type Server = Endpoint & {
-  /** A group answers from wherever its leader is (docs/multicast.md). */
+  /** A group answers from wherever its leader is (docs/operations/lan-discovery.md). */
   readonly group: boolean
   id: bigint
   idUntilMs: number
