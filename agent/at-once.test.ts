@@ -57,7 +57,7 @@ test('a data folder that is gone for a while: commands say so, and the agent goe
   const torrents = join(home, 'data/torrents')
   await rm(torrents, { recursive: true })
   await writeFile(torrents, 'no folder')
-  await assert.rejects(link.ask({ command: 'pause', torrents: [torrent] }), /cannot be written down: ENOTDIR/)
+  await assert.rejects(link.ask({ command: 'pause', torrents: [torrent] }), /cannot save the state: ENOTDIR/)
   await until(link, ({ state }) => state === 'paused')
   await rm(torrents)
   await mkdir(torrents)

@@ -15,5 +15,7 @@ export async function openSigner(path: string | null, forPrivate: boolean): Prom
   })
   const key = readClientKey(text)
   if (key !== null) return new Signer(key, forPrivate)
-  throw new UsageError(`--client-key-file ${path} holds no client key; skep ctl keys add NAME prints one`)
+  throw new UsageError(
+    `--client-key-file ${path} contains no client key; create one with skep ctl keys add NAME`,
+  )
 }

@@ -189,7 +189,7 @@ export class Commanded implements Controlled {
         'forbidden',
         `cannot publish ${command.path}: it contains Skep's data directory, with its secret keys`,
       )
-    if (!existsSync(path)) throw new Refusal('unknown', `${command.path}: there is no such file or folder`)
+    if (!existsSync(path)) throw new Refusal('unknown', `${command.path}: no such file or directory`)
     const made = await makeTorrent({
       ...{ path, version: command.version, private: command.private },
       ...{ name, comment, pieceLengthBytes, progress, signal, hashing: shared.peers.disk.hashing },
@@ -227,7 +227,7 @@ export class Commanded implements Controlled {
   private async limit({ torrents, peer, down, up }: Of<'limit'>): Promise<Result> {
     const { session } = this.o
     if (torrents === undefined && peer !== undefined)
-      throw new Refusal('malformed', 'a limit for a peer needs the torrents that it is a peer of')
+      throw new Refusal('malformed', 'a peer limit needs at least one torrent')
     if (torrents === undefined) await session.set({ down, up })
     else if (peer !== undefined)
       for (const entry of session.find(torrents)) await entry.limitPeer(candidateOf(peer), { down, up })

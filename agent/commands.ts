@@ -1,6 +1,7 @@
 // skep agent add, list, ...: what people tell a running agent from the command line. Tables for people,
 // --json for programs. Refuses: to touch the agent's files; it is asked, by its control socket.
 
+import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/aliases.ts'
 import { type Command, newCommand } from '@skep/cli/command.ts'
 import { complain } from '@skep/cli/complain.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
@@ -27,7 +28,7 @@ export const AGENT_WORDS: readonly string[] = CALLS.map(({ name }) => name)
 
 export async function agentCommands(args: string[]): Promise<number> {
   let code = OK
-  const program = newCommand('skep agent', 'Ask and change a running agent.')
+  const program = newCommand('skep agent', 'Control a running agent.')
   program.usage('[options] <command>').enablePositionalOptions(false)
   for (const call of CALLS) {
     const command = commandOf(program, call)
@@ -50,10 +51,10 @@ function commandOf(program: Command, call: Call): Command {
   for (const [syntax, text] of call.words ?? []) command.argument(syntax, text)
   // Several are named one by one: commander's own way takes the torrents behind them for more of them.
   for (const [flags, text] of call.options ?? [])
-    if (flags.endsWith('...>'))
-      command.option(flags.replace('...', ''), `${text} For several, say it again.`, collect)
+    if (flags.endsWith('...>')) command.option(flags.replace('...', ''), `${text} Can be repeated.`, collect)
     else command.option(flags, text)
   if (call.help !== undefined) command.addHelpText('after', `\n${call.help}`)
+  addFlagAliases(command, ALIASES.agent)
   return addGiven(command)
     .option('--json', 'Print JSON.')
     .exitOverride()
@@ -65,6 +66,7 @@ function commandOf(program: Command, call: Call): Command {
 const collect = (value: string, before: readonly string[] = []): readonly string[] => [...before, value]
 
 async function run(call: Call, command: Command, words: readonly string[]): Promise<number> {
+  for (const warning of flagWarnings(command)) complain(warning)
   const options = command.opts()
   const json = options.json === true
   const print = (text: string): void => void process.stdout.write(`${text}\n`)

@@ -22,10 +22,10 @@ export async function openDevices(
     known: text === null ? [] : readDevices(String(text), path),
     save: (devices) =>
       writeWhole(path, `${JSON.stringify(devices, null, 1)}\n`).catch(({ message }: Error) => {
-        throw new Refusal('impossible', `the list of devices cannot be written down: ${message}`)
+        throw new Refusal('impossible', `cannot save the device list: ${message}`)
       }),
     note(device, what) {
-      log.info({ device }, `a device was ${what}`)
+      log.info({ device }, `device ${what}`)
       if (what === 'revoked') revoked(device)
     },
   })
@@ -39,7 +39,7 @@ export function readDevices(text: string, path: string): KeptDevice[] {
   } catch {
     // Said below.
   }
-  throw new UsageError(`${path} is no list of devices: mend it, or delete it and pair them again`)
+  throw new UsageError(`${path} is not a valid device list; fix it, or delete it and pair the devices again`)
 }
 
 function isDevice(device: unknown): device is KeptDevice {

@@ -198,7 +198,7 @@ export class Entry {
     this.requireOutsidePublishDir('rename a file of')
     if (this.contents === null) throw NOT_KNOWN()
     const at = shownFiles(this.contents)[file]
-    if (at === undefined) throw new Refusal('unknown', `there is no file ${file} in it`)
+    if (at === undefined) throw new Refusal('unknown', `file ${file} not found in the torrent`)
     const onPlanned = (path: string): Promise<void> =>
       this.change({ names: { ...this.kept.names, [at]: path } })
     return await this.whileClosed((files, operation) => files.rename(at, name, operation, onPlanned))
@@ -454,7 +454,7 @@ export class Entry {
   private fail({ message }: Error): void {
     this.failure = message
     this.diary.note('failed', message)
-    this.shared.log.warn({ torrent: this.kept.name, why: this.failure }, 'a torrent cannot run')
+    this.shared.log.warn({ torrent: this.kept.name, why: this.failure }, 'torrent failed')
   }
 
   private async close(run: TorrentRun): Promise<void> {

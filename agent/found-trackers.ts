@@ -32,7 +32,7 @@ export async function openFound(
   const save = (): void => {
     writing = writing
       .then(() => writeWhole(path, JSON.stringify({ names: saved.names, tiers: saved.tiers })))
-      .catch((error: Error) => log.warn({ why: error.message }, 'trackers that were found cannot be saved'))
+      .catch((error: Error) => log.warn({ why: error.message }, 'cannot save the discovered trackers'))
   }
   return {
     ...saved,
@@ -43,7 +43,7 @@ export async function openFound(
     },
     onTiers(tiers) {
       saved.tiers = tiers
-      log.info({ trackers: tiers.flat() }, 'trackers were found on the local network')
+      log.info({ trackers: tiers.flat() }, 'discovered trackers on the local network')
       save()
     },
   }

@@ -147,7 +147,7 @@ export class KeptTorrents {
         const path = join(this.folder, name)
         try {
           const kept: Kept = { ...NOTHING_SAID, ...JSON.parse(String(await readWhole(path))) }
-          if (`${kept.infoHash}.json` !== name) throw new Error('it is of another torrent')
+          if (`${kept.infoHash}.json` !== name) throw new Error('the file name does not match the info-hash')
           found.push(kept)
         } catch (error) {
           broken(path, (error as Error).message)
@@ -219,5 +219,5 @@ export class KeptTorrents {
 /** A full disk is no bug of ours. */
 const written = (path: string, bytes: string | Uint8Array): Promise<void> =>
   writeWhole(path, bytes).catch(({ message }: Error) => {
-    throw new Refusal('impossible', `it cannot be written down: ${message}`)
+    throw new Refusal('impossible', `cannot save the state: ${message}`)
   })

@@ -73,7 +73,7 @@ export class MagnetRun extends Swarm<MetadataEvent> implements Home {
   }
 
   stop(): void {
-    for (const connection of this.leave()) connection.close('the torrent ends')
+    for (const connection of this.leave()) connection.close('the torrent stopped')
   }
 
   // What its connections use.

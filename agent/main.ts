@@ -24,10 +24,7 @@ const STOP_MS = 12_000
 const NAME_COLUMNS = 12
 
 export async function runAgent(args: string[]): Promise<number> {
-  const command = addFlags(
-    newCommand('skep agent', `Run a BitTorrent client without a window.\n${listed()}`),
-    TABLE,
-  )
+  const command = addFlags(newCommand('skep agent', `Run a headless BitTorrent client.\n${listed()}`), TABLE)
   command.usage('[options]\n       skep agent <command> [options]')
   await command.parseAsync(args, { from: 'user' })
   const { config: said, sources, print } = configOf(command, TABLE, process.env)
@@ -61,10 +58,10 @@ export async function runAgent(args: string[]): Promise<number> {
     const again = `${skepCommand()} ${shellWords(['agent', 'pair', ...where])}`
     const shown = { drawn: true, hostFlag: '--agent-control-host', again }
     process.send?.({ ...places, invitation: invitation(offer(), shown) })
-    log.info({ why: await signals.first }, 'stopping: trackers are told')
+    log.info({ why: await signals.first }, 'shutting down; notifying trackers')
     const late = setTimeout(STOP_MS, true, { ref: false })
     if (await Promise.race([stop().then(() => false), signals.second, late]))
-      log.warn(`not all came to its end within ${STOP_MS / 1000} s: the next start looks at what is on disk`)
+      log.warn(`shutdown timed out after ${STOP_MS / 1000} s; files will be rechecked at the next start`)
     log.info('stopped')
     return OK
   } catch (error) {
@@ -75,7 +72,7 @@ export async function runAgent(args: string[]): Promise<number> {
 /** The commands as commander would list them, but in front of the options, where people look for them. */
 const listed = (): string =>
   [
-    '\nCommands for an agent that runs, each with a --help of its own:',
+    '\nCommands for a running agent (each has its own --help):',
     ...CALLS.map(({ name, summary }) => `  ${name.padEnd(NAME_COLUMNS)}${summary}`),
   ].join('\n')
 
@@ -98,7 +95,7 @@ function explain(error: unknown, log: Logger): number {
     log.fatal(message)
     return code === 'ENOSPC' ? TEMPORARY : code === 'EACCES' || code === 'EROFS' ? NO_PERMISSION : IO
   }
-  log.fatal({ err: error }, 'the agent ended by a bug')
+  log.fatal({ err: error }, 'the agent crashed; please report this bug')
   return INTERNAL
 }
 

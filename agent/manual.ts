@@ -30,21 +30,21 @@ const NO_AGENT = {
 export async function optionsDocument(): Promise<string> {
   const metrics = await agentMetrics(NO_AGENT).getMetricsAsJSON()
   const lines = [
-    "# The peer agent's options and metrics",
+    '# Agent options and metrics',
     '',
-    'Every option of `skep agent`, and what its `/metrics` tells. This page is made from `agent/options.ts` and',
+    'All options and metrics of `skep agent`. This page is generated from `agent/options.ts` and',
     '`agent/metrics.ts` (`npm run docs`); a test fails when they differ. See also [Use the agent](agent/usage.md).',
     '',
-    'The same option can be given in four places; the first of these that names it wins:',
+    'Each option is read from these sources, in order of precedence:',
     '',
     '1. a flag: `--max-up 2MB`',
-    '2. a variable: `SKEP_AGENT_MAX_UP=2MB`',
-    '3. a YAML or JSON file, named by `--config FILE` or `SKEP_AGENT_CONFIG`, below `agent:`, so that it can be the',
-    "   tracker's file, too: `agent: { max-up: 2MB }`",
+    '2. an environment variable: `SKEP_AGENT_MAX_UP=2MB`',
+    '3. a YAML or JSON file, named by `--config FILE` or `SKEP_AGENT_CONFIG`, under the key `agent:`, so that the agent can',
+    "   share the tracker's file: `agent: { max-up: 2MB }`",
     '4. its default',
     '',
-    '`skep agent --print-config` prints the values in force and where each came from. `skep start` runs an agent beside its',
-    'tracker: variables and file are read there as well, and five flags are its own: `--agent on|off`,',
+    '`skep agent --print-config` prints each value and its source. The agent of `skep start` also reads the',
+    'variables and the file. `skep start` has five flags for it: `--agent on|off`,',
     '`--agent-control-host`, `--agent-control-port`, `--agent-listen-port` and `--agent-download-dir`.',
   ]
   const told = [

@@ -23,15 +23,11 @@ export type MetricSources = {
 const DHT_REFUSED = ['malformed', 'unasked', 'limited', 'badTokens', 'foreign', 'dropped'] as const
 
 const TOTALS: readonly (readonly [name: string, help: string, total: keyof Totals])[] = [
-  ['skep_agent_down_bytes_total', 'Blocks of pieces that came in', 'down'],
-  ['skep_agent_up_bytes_total', 'Blocks of pieces that went out', 'up'],
-  [
-    'skep_agent_wasted_bytes_total',
-    'Blocks that came and were worth nothing: wrong, or there already',
-    'wasted',
-  ],
-  ['skep_agent_wrong_pieces_total', 'Pieces whose hash was wrong', 'wrongPieces'],
-  ['skep_agent_banned_peers_total', 'Peers that were banned for what they sent', 'bannedPeers'],
+  ['skep_agent_down_bytes_total', 'Payload bytes downloaded', 'down'],
+  ['skep_agent_up_bytes_total', 'Payload bytes uploaded', 'up'],
+  ['skep_agent_wasted_bytes_total', 'Downloaded bytes that were corrupt or duplicate', 'wasted'],
+  ['skep_agent_wrong_pieces_total', 'Pieces that failed the hash check', 'wrongPieces'],
+  ['skep_agent_banned_peers_total', 'Peers banned for corrupt data or protocol violations', 'bannedPeers'],
 ]
 
 /** They are asked when somebody reads. */
@@ -40,7 +36,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
   const registers = [registry]
   new Gauge({
     name: 'skep_agent_torrents',
-    help: 'Torrents by what they do',
+    help: 'Torrents by state',
     labelNames: ['state'],
     registers,
     collect() {
@@ -51,7 +47,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
   })
   new Gauge({
     name: 'skep_agent_peers',
-    help: 'Connected peers, of all torrents together',
+    help: 'Connected peers across all torrents',
     registers,
     collect() {
       let peers = 0
@@ -61,7 +57,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
   })
   new Gauge({
     name: 'skep_agent_dht_nodes',
-    help: 'Nodes of the DHT that answer; 0 where it is off',
+    help: 'Responsive DHT nodes; 0 if the DHT is off',
     registers,
     collect() {
       this.set(agent.agentRow().dhtNodes ?? 0)
@@ -78,7 +74,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
     })
   new Gauge({
     name: 'skep_agent_free_bytes',
-    help: 'Room on the disk of the download folder',
+    help: 'Free space on the file system of the download directory',
     registers,
     collect() {
       this.set(agent.agentRow().freeBytes ?? Number.NaN)
@@ -91,7 +87,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
 function dhtRefused(dht: MetricSources['dht']): Counter {
   return new Counter({
     name: 'skep_agent_dht_refused_total',
-    help: 'What the DHT was sent and did not take: datagrams that are no message of it, answers to nothing, queries over the limits, announces without a token, addresses in answers that the answerer cannot know, and announced peers that had to make room',
+    help: 'DHT input that was rejected, by reason: malformed messages, unsolicited responses, rate-limited queries, invalid tokens, addresses more local than their sender, and evicted peers',
     labelNames: ['reason'],
     registers: [],
     collect() {

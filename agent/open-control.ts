@@ -69,7 +69,7 @@ export async function openControl(
     offered: (code) => relay?.line.offer(code),
     get: (path) => answer(path, answers),
     secure: certificate === null ? null : (server) => takeTls(server, certificate),
-    bug: (error, command) => log.error({ err: error, command }, 'a command met a bug'),
+    bug: (error, command) => log.error({ err: error, command }, 'internal error in a command'),
   })
   const calls: Omit<Calls, 'secret'> = {
     name: config.name ?? hostname(),

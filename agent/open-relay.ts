@@ -43,8 +43,8 @@ export async function openRelay(
     note: (reached, reason) => {
       if (told === reason && !reached) return
       told = reason
-      if (reached) log.info('devices reach this agent through the tracker cluster')
-      else log.warn({ reason }, 'the tracker cluster relays nothing to this agent now: it is tried again')
+      if (reached) log.info('connected to the relay')
+      else log.warn({ reason }, 'the relay is unavailable; retrying')
     },
   })
   const { origin } = new URL(relays[0]!)
@@ -61,6 +61,6 @@ async function openSecret(path: string): Promise<Uint8Array> {
   const secret = readKey(text)
   if (secret !== null) return secret
   throw new UsageError(
-    `${path} holds no key: mend it, or delete it and pair the devices again that come through a tracker`,
+    `${path} contains no valid key; fix it, or delete it and pair the relayed devices again`,
   )
 }

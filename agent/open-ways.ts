@@ -38,7 +38,7 @@ export async function openWays(
   await believe(config.ca)
   const preallocate = config.allocation === 'full' ? preallocator() : null
   if (config.allocation === 'full' && preallocate === null)
-    log.warn('--allocation full needs Linux: files are sparse here')
+    log.warn('--allocation full needs Linux; using sparse files')
   const disk = new Disk({ recheckAll: config.recheck === 'all', preallocate, boundary })
   ends.push(() => disk.close())
   const peers = await openPort(
@@ -109,13 +109,13 @@ async function findDht({ config, log, ends }: Opening, peers: Peers): Promise<Dh
     })
   try {
     const dht = await open(port).catch((error: Error) => {
-      log.warn(`UDP port ${port} is not there for the DHT: a free one is used instead (${error.message})`)
+      log.warn(`UDP port ${port} is not available for the DHT; using a free port (${error.message})`)
       return open(0)
     })
     peers.useDht(dht)
     const save = (): Promise<void> =>
       writeWhole(path, dht.save()).catch((error: Error) =>
-        log.warn({ why: error.message }, 'what the DHT knows cannot be saved'),
+        log.warn({ why: error.message }, 'cannot save the DHT routing table'),
       )
     const timer = setInterval(() => void save(), DHT_SAVE_MS)
     ends.push(async () => {
@@ -125,7 +125,7 @@ async function findDht({ config, log, ends }: Opening, peers: Peers): Promise<Dh
     })
     return dht
   } catch (error) {
-    log.warn(`the agent runs without the DHT: ${(error as Error).message}`)
+    log.warn(`running without the DHT: ${(error as Error).message}`)
     return null
   }
 }

@@ -70,7 +70,7 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
     await makePrivateFolder(dataDir)
     await makeFolder(downloadDir)
     const unlock = lockFolder(dataDir)
-    if (unlock === null) throw new InUse(`${dataDir} is in use by another agent; --data-dir names another`)
+    if (unlock === null) throw new InUse(`${dataDir} is in use by another agent; change --data-dir`)
     ends.push(unlock)
 
     const boundary = boundaryOf(opening)

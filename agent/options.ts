@@ -73,9 +73,9 @@ export type AgentConfig = {
 }
 
 const GROUPS = {
-  agent: 'The agent and its folders',
+  agent: 'General and storage',
   peers: 'Peers',
-  control: 'Control, probes and log',
+  control: 'Control port, probes and logging',
 } as const
 
 const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
@@ -84,44 +84,42 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     group: 'agent',
     type: OPTIONAL_NAME,
     default: null,
-    sentence:
-      'What it is called beside its address; every peer is told, and trackers by HTTP that --tracker names.',
+    sentence: 'Display name of the agent, sent to peers and to the HTTP trackers of --tracker.',
   },
   dataDir: {
     flag: 'data-dir',
     group: 'agent',
     type: FOLDER,
     default: './skep-data/agent',
-    sentence: 'What it remembers: torrents, what of them is there, and the token of its control port.',
+    sentence: 'Directory for the torrent list, resume data and control token.',
   },
   downloadDir: {
     flag: 'download-dir',
     group: 'agent',
     type: FOLDER,
     default: './downloads',
-    sentence: 'Where files go that nobody gave another folder.',
+    sentence: 'Default directory for downloaded files.',
   },
   watchDir: {
     flag: 'watch-dir',
     group: 'agent',
     type: OPTIONAL_FOLDER,
     default: null,
-    sentence: 'Adds each .torrent or .magnet file that is put there.',
+    sentence: 'Directory to watch for .torrent and .magnet files to add.',
   },
   publishDir: {
     flag: 'publish-dir',
     group: 'agent',
     type: OPTIONAL_FOLDER,
     default: null,
-    sentence: 'Publishes and seeds each file or folder that is put there, once it has stopped changing.',
+    sentence: 'Directory whose entries are published and seeded once they stop changing.',
   },
   shareDirs: {
     flag: 'share-dir',
     group: 'agent',
     type: FOLDERS,
     default: [],
-    sentence:
-      'Further folders from which files may be published and to which they may be moved; nothing outside of them and --download-dir is touched.',
+    sentence: 'Additional directories that publish, move and add --folder may use, besides --download-dir.',
   },
   recheck: {
     flag: 'recheck',
@@ -129,7 +127,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: choice('changed', 'all'),
     default: 'changed',
     sentence:
-      'What of a file is read back from its disk and hashed before it is called complete: what this run has not hashed yet, or all of it.',
+      'Data to read back and hash before a file is reported complete: pieces not yet hashed in this run, or all.',
   },
   allocation: {
     flag: 'allocation',
@@ -137,56 +135,56 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: choice('sparse', 'full'),
     default: 'sparse',
     sentence:
-      'When a file takes its room on the disk: piece by piece, or all of it with its first piece (Linux), so that it lies in few extents and a disk that is too small shows at once.',
+      'Disk allocation mode. full (Linux) preallocates each file at its first piece, which reduces fragmentation and detects a full disk early.',
   },
   listenHost: {
     flag: 'listen-host',
     group: 'peers',
     type: ADDRESS,
     default: '::',
-    sentence: 'Address on which peers are let in; :: is every one, of IPv4, too.',
+    sentence: 'Listen address for peers; :: means all IPv4 and IPv6 addresses.',
   },
   listenPort: {
     flag: 'listen-port',
     group: 'peers',
     type: PORT,
     default: 6881,
-    sentence: 'Port for peers, TCP, and UDP for the DHT; another one if it is taken and nobody gave it.',
+    sentence: 'Port for peers (TCP) and the DHT (UDP). If the default is in use, a free port is chosen.',
   },
   maxDown: {
     flag: 'max-down',
     group: 'peers',
     type: RATE,
     default: null,
-    sentence: 'Bytes a second from all peers; what is set while it runs wins from then on.',
+    sentence: 'Total download limit in bytes per second. A limit set at runtime overrides it.',
   },
   maxUp: {
     flag: 'max-up',
     group: 'peers',
     type: RATE,
     default: null,
-    sentence: 'The same to all peers.',
+    sentence: 'Total upload limit in bytes per second. A limit set at runtime overrides it.',
   },
   maxConnections: {
     flag: 'max-connections',
     group: 'peers',
     type: count('number', 10, 20_000),
     default: 1000,
-    sentence: 'Connections of all torrents together; a tenth is kept for peers that it calls itself.',
+    sentence: 'Maximum number of peer connections; 10% are reserved for outgoing connections.',
   },
   maxTorrentConnections: {
     flag: 'max-torrent-connections',
     group: 'peers',
     type: count('number', 2, 20_000),
     default: 200,
-    sentence: 'Connections of each torrent.',
+    sentence: 'Maximum number of peer connections per torrent.',
   },
   uploadSlots: {
     flag: 'upload-slots',
     group: 'peers',
     type: count('number', 2, 1000),
     default: 8,
-    sentence: 'Peers of each torrent that are served at once; one place is for somebody new.',
+    sentence: 'Number of unchoked peers per torrent, including one optimistic unchoke.',
   },
   encryption: {
     flag: 'encryption',
@@ -194,14 +192,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: choice('allow', 'prefer', 'require'),
     default: 'allow',
     sentence:
-      'Hides what is spoken with peers from who looks for BitTorrent on the way (MSE): where they ask for it, wherever they can, or with all; it proves nobody.',
+      'Protocol encryption (MSE): accept it, prefer it, or require it. It does not authenticate peers.',
   },
   trackers: {
     flag: 'tracker',
     group: 'peers',
     type: TRACKERS,
     default: [],
-    sentence: 'Trackers that every torrent is announced to beside its own, but for private ones.',
+    sentence: 'Additional trackers for all torrents except private ones.',
   },
   clientKeyFile: {
     flag: 'client-key-file',
@@ -209,15 +207,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: OPTIONAL_FILE,
     default: null,
     sentence:
-      'Client key of a private tracker (skep ctl keys add): announces to it are signed, to trackers that --tracker or add --tracker names, and to those of private torrents.',
+      'Client key (from skep ctl keys add) that signs announces to the trackers of --tracker, add --tracker and private torrents.',
   },
   ca: {
     flag: 'ca',
     group: 'peers',
     type: OPTIONAL_FILE,
     default: null,
-    sentence:
-      'Authorities whose certificates are believed beside the well-known ones, of trackers and web seeds by HTTPS; PEM.',
+    sentence: 'Additional CA certificates (PEM) to trust for HTTPS trackers and web seeds.',
   },
   dht: {
     flag: 'dht',
@@ -225,23 +222,22 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: choice('off', 'on', 'fallback'),
     default: 'fallback',
     sentence:
-      'Peers without a tracker (BEP 5): off, always on, or as a fallback while trackers fail; never for private torrents.',
+      'DHT mode (BEP 5); fallback uses the DHT only while trackers fail or return no peers. Never used for private torrents.',
   },
   dhtBootstrap: {
     flag: 'dht-bootstrap',
     group: 'peers',
     type: PLACES,
     default: [],
-    defaultText: 'the well-known ones',
-    sentence: 'Nodes by which the first way into the DHT is found.',
+    defaultText: 'public bootstrap nodes',
+    sentence: 'DHT bootstrap nodes.',
   },
   dhtReadOnly: {
     flag: 'dht-read-only',
     group: 'peers',
     type: SWITCH,
     default: false,
-    sentence:
-      'Ask the DHT and answer nobody there (BEP 43): for a machine that others cannot reach, or whose traffic is dear.',
+    sentence: 'Query the DHT without responding to queries (BEP 43), for unreachable or metered hosts.',
   },
   lsd: {
     flag: 'lsd',
@@ -249,7 +245,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: SWITCH,
     default: true,
     sentence:
-      'Tell the local network of torrents, and hear of them (BEP 14); ask it for a tracker where a torrent has none (skep multicast); never for private ones.',
+      'Local Service Discovery (BEP 14), and tracker discovery (skep multicast) for torrents without trackers. Never used for private torrents.',
   },
   controlHost: {
     flag: 'control-host',
@@ -257,7 +253,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: HOST,
     default: '127.0.0.1',
     sentence:
-      'Address of the control port; anything but loopback sends its token in the clear without --tls-cert.',
+      'Listen address of the control port. Outside loopback, set --tls-cert, or the token is sent in plaintext.',
   },
   controlPort: {
     flag: 'control-port',
@@ -265,7 +261,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: PORT,
     default: CONTROL_PORT,
     sentence:
-      'TCP port of commands by WebSocket, of media and of /metrics; another one if it is taken and nobody gave it.',
+      'TCP port for the web UI, commands, media and /metrics. If the default is in use, a free port is chosen.',
   },
   controlNames: {
     flag: 'control-names',
@@ -273,7 +269,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: HOST_NAMES,
     default: [],
     sentence:
-      'Names under which the control port may be asked, such as that of a Service or of a proxy; its addresses, --control-host and localhost always are.',
+      'Additional host names that the control port accepts, such as that of a Service or proxy. Its IP addresses, --control-host and localhost are always accepted.',
   },
   tlsCert: {
     flag: 'tls-cert',
@@ -281,14 +277,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: OPTIONAL_FILE,
     default: null,
     sentence:
-      'Certificate of the control port, PEM; it is followed where it changes. Other machines have to ask by https:// and wss:// then.',
+      'TLS certificate (PEM) of the control port, reloaded when it changes. Remote clients must then use https:// and wss://.',
   },
   tlsKey: {
     flag: 'tls-key',
     group: 'control',
     type: OPTIONAL_FILE,
     default: null,
-    sentence: 'Its private key, PEM.',
+    sentence: 'Private key (PEM) for --tls-cert.',
   },
   relays: {
     flag: 'relay',
@@ -296,57 +292,72 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: RELAYS,
     default: [],
     sentence:
-      'Tracker cluster through which paired devices reach this agent from anywhere: its HTTP port, or a personal announce URL there; with several replicas named, the next is dialled when one is gone.',
+      'Tracker cluster that relays connections from paired devices (experimental): its HTTP URL or a personal announce URL. List several replicas for failover.',
   },
   pushServices: {
     flag: 'push-services',
     group: 'control',
     type: ORIGINS,
     default: [],
-    sentence:
-      'Push services of your own that may lie on a private network; browsers name theirs, and notifications go to no other private address.',
+    sentence: 'Web Push services that may be on a private network. Other private addresses are rejected.',
   },
   pushContact: {
     flag: 'push-contact',
     group: 'control',
     type: CONTACT,
     default: 'mailto:agent@skep.invalid',
-    sentence:
-      'Where a push service finds whoever runs this agent, if its notifications make trouble; some take none without an address that exists.',
+    sentence: 'Contact address sent to Web Push services. Some services require a real one.',
   },
   healthHost: {
     flag: 'health-host',
     group: 'control',
     type: HOST,
     default: '127.0.0.1',
-    sentence: 'Address of --health-port.',
+    sentence: 'Listen address of --health-port.',
   },
   healthPort: {
     flag: 'health-port',
     group: 'control',
     type: optionalCount('port', 1, 65_535),
     default: null,
-    sentence: 'TCP port of /livez, /readyz and /metrics alone, for who may not reach the control port.',
+    sentence: 'Separate TCP port that serves only /livez, /readyz and /metrics.',
   },
   logLevel: {
     flag: 'log-level',
     group: 'control',
     type: choice('trace', 'debug', 'info', 'warn', 'error', 'fatal'),
     default: 'info',
-    sentence: 'Least serious line that is logged; nothing is logged for each peer or request.',
+    sentence: 'Minimum log level. No level logs individual peers or requests.',
   },
   logFormat: {
     flag: 'log-format',
     group: 'control',
     type: choice('auto', 'json', 'pretty'),
     default: 'auto',
-    sentence: 'JSON lines or lines for people; auto is pretty on a terminal.',
+    sentence: 'Log format; auto means pretty on a terminal and json otherwise.',
   },
 }
 
 export const TABLE: OptionTable<AgentConfig> = {
   options: OPTIONS,
   groups: GROUPS,
+  common: [
+    'name',
+    'dataDir',
+    'downloadDir',
+    'watchDir',
+    'publishDir',
+    'shareDirs',
+    'listenPort',
+    'maxDown',
+    'maxUp',
+    'trackers',
+    'dht',
+    'controlHost',
+    'controlPort',
+    'tlsCert',
+    'tlsKey',
+  ],
   prefix: 'SKEP_AGENT',
   otherVariables: [
     ...['SKEP_AGENT_CONFIG', 'SKEP_AGENT_BESIDE', 'SKEP_AGENT_SERVICE', 'SKEP_AGENT_TOKEN'],
@@ -356,7 +367,7 @@ export const TABLE: OptionTable<AgentConfig> = {
   programs: 'skep agent',
   derive: (config) => config,
   fault: ({ tlsCert, tlsKey }) =>
-    (tlsCert === null) === (tlsKey === null) ? null : '--tls-cert and --tls-key belong together',
+    (tlsCert === null) === (tlsKey === null) ? null : '--tls-cert and --tls-key must be set together',
 }
 
 /**

@@ -23,7 +23,7 @@ export class Places {
 
   /** The path without links; what does not exist yet may stand at its end. Rejects with `Refusal`. */
   async inside(path: string): Promise<string> {
-    if (path.includes('\0')) throw new Refusal('forbidden', 'a path has no zero byte')
+    if (path.includes('\0')) throw new Refusal('forbidden', 'a path must not contain a NUL byte')
     const real = await realPath(resolve(this.roots[0]!, path))
     if ((await this.boundary.zoneOf(real)) === 'reserved')
       throw new Refusal(
@@ -36,7 +36,7 @@ export class Places {
     }
     throw new Refusal(
       'forbidden',
-      `${path} is outside of ${this.roots.join(', ')}; --share-dir adds a folder that the agent may use`,
+      `${path} is outside of ${this.roots.join(', ')}; allow more directories with --share-dir`,
     )
   }
 
@@ -77,7 +77,7 @@ async function realPath(path: string): Promise<string> {
     if (code !== 'ENOENT' || parent === path) throw new Refusal('impossible', message)
     // A link to what is not there yet would lead out as soon as it is.
     if ((await lstat(path).catch(() => null)) !== null)
-      throw new Refusal('forbidden', `${path} is a link that leads nowhere`)
+      throw new Refusal('forbidden', `${path} is a broken symbolic link`)
     return join(await realPath(parent), basename(path))
   }
 }

@@ -27,11 +27,11 @@ export async function openPort<T>(
     if (code !== 'EADDRINUSE' || !isDefault || port === 0)
       throw new PortTaken(
         code === 'EADDRINUSE'
-          ? `port ${port} is taken by another program; ${flag} names another`
-          : `port ${port} cannot be opened: ${message}; ${flag} names another`,
+          ? `port ${port} is already in use; choose another with ${flag}`
+          : `cannot listen on port ${port}: ${message}; choose another with ${flag}`,
         { cause: error },
       )
-    log.warn(`port ${port} is taken by another program: a free one is used instead; ${flag} names one`)
+    log.warn(`port ${port} is already in use; using a free port instead (set one with ${flag})`)
     return await open(0)
   }
 }

@@ -117,6 +117,6 @@ test('hybrid torrents of an earlier version keep their info-hash until their con
 
 test('a folder that holds the token, or the downloads, is refused', async (t) => {
   const home = await folder(t)
-  await assert.rejects(agent(home, { publishDir: home }), /--data-dir lies in --publish-dir/)
-  await assert.rejects(agent(home, { publishDir: join(home, 'files') }), /--download-dir lies in/)
+  await assert.rejects(agent(home, { publishDir: home }), /--data-dir is inside --publish-dir/)
+  await assert.rejects(agent(home, { publishDir: join(home, 'files') }), /--download-dir is inside/)
 })

@@ -53,7 +53,7 @@ export async function openPublishDir(path: string, config: AgentConfig): Promise
   for (const [flag, other] of Object.entries(own))
     if (other !== null && isWithin(await realpath(other), folder))
       throw new UsageError(
-        `--${flag} lies in --publish-dir, so everybody would get what it holds: name another`,
+        `--${flag} is inside --publish-dir, so its contents would be published; choose another directory`,
       )
   return folder
 }
@@ -73,7 +73,7 @@ export async function publishFolder(options: PublishOptions): Promise<void> {
       for (const [path, one] of seen) if (!signal.aborted) await publishWhole(options, path, one)
     } catch (error) {
       // Gone for now, as a disk that is not connected: looked for again.
-      log.debug({ folder, why: (error as Error).message }, 'the folder to publish cannot be looked at')
+      log.debug({ folder, why: (error as Error).message }, 'cannot scan the publish directory')
     }
     await pause(restMs)
   }
@@ -111,7 +111,10 @@ async function removeStale(options: PublishOptions, seen: ReadonlyMap<string, Se
     else {
       if (now !== undefined) now.hybridHash = infoHashV2 === null ? undefined : infoHash
       await options.remove(infoHash)
-      options.log.info({ path: origin.path, infoHash }, 'no longer published: it has changed, or is gone')
+      options.log.info(
+        { path: origin.path, infoHash },
+        'no longer published: the files changed or were removed',
+      )
     }
   }
 }
@@ -124,12 +127,12 @@ async function publishWhole(options: PublishOptions, path: string, one: Seen): P
     if (look instanceof Error) throw look
     options.log.info(
       { path, magnet: await options.publish({ path, look }, one.hybridHash) },
-      'published from its folder',
+      'published from the publish directory',
     )
     one.done = true
   } catch (error) {
     if (looks === 1 && !options.signal.aborted)
-      options.log.warn({ path, why: (error as Error).message }, 'it cannot be published')
+      options.log.warn({ path, why: (error as Error).message }, 'cannot publish')
   }
 }
 

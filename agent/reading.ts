@@ -15,7 +15,7 @@ let readers = 0
 /** `file`: by its place in the torrent. Throws `Refusal` where it would never come. */
 export function mediaOf(run: TorrentRun, contents: Contents, kept: Kept, file: number): MediaFile {
   if (kept.files[file] === 'skip' && !run.torrent.seeding)
-    throw new Refusal('impossible', 'the file is not wanted; give it another priority first')
+    throw new Refusal('impossible', 'the file is skipped; change its priority first')
   const { offsetBytes, lengthBytes, path } = contents.files[file]!
   return {
     name: path.at(-1) ?? kept.name,

@@ -3,8 +3,9 @@
 import { Refusal } from './control/refusal.ts'
 
 export const NOT_KNOWN = (): Refusal =>
-  new Refusal('impossible', 'only its hash is known until a peer has told what is in it')
+  new Refusal('impossible', 'the metadata of the torrent has not been downloaded yet')
 
-export const RESTS = (): Refusal => new Refusal('impossible', 'it does not run; skep agent resume starts it')
+export const RESTS = (): Refusal =>
+  new Refusal('impossible', 'the torrent is not running; start it with skep agent resume')
 
-export const STOPS = (): Refusal => new Refusal('impossible', 'the agent stops')
+export const STOPS = (): Refusal => new Refusal('impossible', 'the agent is shutting down')

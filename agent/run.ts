@@ -165,7 +165,7 @@ export class TorrentRun extends Swarm implements Home {
 
   async stop(): Promise<void> {
     this.leave()
-    for (const connection of [...this.connections.values()]) connection.close('the torrent ends')
+    for (const connection of [...this.connections.values()]) connection.close('the torrent stopped')
     this.webSeeds?.stop()
     for (const changed of this.readers) changed()
     const closed = this.store.close()

@@ -96,6 +96,6 @@ async function call(
   }).catch((error: Error) => error)
   const outcome = answer instanceof Error ? answer.message : answer.status
   if (!(answer instanceof Error)) await answer.body?.cancel().catch(() => {})
-  log.debug({ service: origin, method, outcome }, 'called the typed service')
+  log.debug({ service: origin, method, outcome }, 'called the tracker API')
   return outcome
 }

@@ -98,7 +98,7 @@ export class Session {
     const saved = await readWhole(this.settingsPath)
     if (saved !== null) this.settings = { ...this.settings, ...(JSON.parse(String(saved)) as Settings) }
     this.applyLimits()
-    const all = await keeping.all((path, why) => log.error({ path, why }, 'a torrent cannot be read'))
+    const all = await keeping.all((path, why) => log.error({ path, why }, 'cannot load a torrent'))
     for (const kept of all) {
       const bytes = await keeping.torrent(kept.infoHash)
       try {
@@ -107,7 +107,7 @@ export class Session {
         await entry.files?.load()
         this.entries.set(kept.infoHash, entry)
       } catch (error) {
-        log.error({ torrent: kept.name, why: (error as Error).message }, 'a torrent cannot be read')
+        log.error({ torrent: kept.name, why: (error as Error).message }, 'cannot load a torrent')
       }
     }
     this.timers.push(setInterval(() => this.applyLimits(), SCHEDULE_MS))
@@ -143,7 +143,7 @@ export class Session {
     const [known, ...duplicates] = this.matching(found)
     if (known !== undefined) return await this.addAgain(known, duplicates, found, options)
     if (this.entries.size >= TORRENTS_MOST)
-      throw new Refusal('busy', `there are ${TORRENTS_MOST} torrents: remove some first`)
+      throw new Refusal('busy', `the limit of ${TORRENTS_MOST} torrents is reached; remove some first`)
     const { folder, untilMetadata, sequential, whole, names = {}, origin = null } = options
     // Who wants the list of files first has it already.
     const paused = options.paused || (untilMetadata && file !== null)
@@ -216,7 +216,7 @@ export class Session {
   find(infoHashes: readonly string[]): Entry[] {
     return infoHashes.map((infoHash) => {
       const entry = this.entries.get(infoHash)
-      if (entry === undefined) throw new Refusal('unknown', `there is no torrent ${infoHash}`)
+      if (entry === undefined) throw new Refusal('unknown', `unknown torrent ${infoHash}`)
       return entry
     })
   }
@@ -226,7 +226,7 @@ export class Session {
       [...new Set([...kept.labels, ...add])].filter((label) => !remove.includes(label)),
     )
     if (all.some(({ length }) => length > LABELS_MOST))
-      throw new Refusal('busy', `a torrent has ${LABELS_MOST} labels at most`)
+      throw new Refusal('busy', `a torrent can have at most ${LABELS_MOST} labels`)
     await Promise.all(entries.map((entry, i) => entry.change({ labels: all[i]! })))
   }
 

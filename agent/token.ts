@@ -18,6 +18,6 @@ export async function openToken(dataDir: string): Promise<string> {
   // It travels in a header.
   if (found.length >= LEAST_CHARACTERS && /^[\w-]+$/.test(found)) return found
   throw new Error(
-    `${path} holds no token: it needs ${LEAST_CHARACTERS} letters, digits, _ or -, or none; without the file one is made`,
+    `${path} contains no valid token: expected at least ${LEAST_CHARACTERS} letters, digits, _ or -; delete the file to generate one`,
   )
 }

@@ -46,10 +46,10 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
     } catch (error) {
       // Reported only once the file has stopped changing: it may still be written.
       if (stable)
-        log.warn({ path, why: (error as Error).message }, 'a file of the watched folder cannot be added')
+        log.warn({ path, why: (error as Error).message }, 'cannot add a file from the watch directory')
       return
     }
-    log.info({ path }, 'added from the watched folder')
+    log.info({ path }, 'added from the watch directory')
     seen.set(name, { version, done: true })
     if (versionOf(await stat(path)) !== version) return
     await markAdded(path).then(
@@ -57,7 +57,7 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
       (error: Error) =>
         log.warn(
           { path, why: error.message },
-          'it cannot be renamed, and may be added again by the next start',
+          'cannot rename the file; it may be added again at the next start',
         ),
     )
   }

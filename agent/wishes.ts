@@ -71,7 +71,7 @@ export function withFiles(
   const said = { ...kept }
   for (const { file, priority } of files) {
     const at = shown[file]
-    if (at === undefined) throw new Refusal('unknown', `there is no file ${file} in it`)
+    if (at === undefined) throw new Refusal('unknown', `file ${file} not found in the torrent`)
     said[at] = priority
   }
   return said

@@ -17,6 +17,7 @@ export type Aliases = {
 
 /** The deprecated names of each program. */
 export const ALIASES = {
+  agent: { options: { 'with-tickets': 'with-passkeys' } },
   tracker: {},
 } as const satisfies Record<string, Aliases>
 

@@ -47,7 +47,7 @@ export function pairingTargets(): FuzzTarget[] {
       try {
         readDevices(text, 'd')
       } catch (error) {
-        if (!/^d is no list of devices/.test((error as Error).message)) throw error
+        if (!/^d is not a valid device list/.test((error as Error).message)) throw error
       }
     }),
   ]

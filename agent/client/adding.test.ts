@@ -62,6 +62,25 @@ test('add - reads links from standard input', async (t) => {
   assert.deepEqual([code, out], [OK, `${'1'.repeat(40)}\n${'2'.repeat(40)}\n`])
 })
 
+test('--with-passkeys exports the passkey, and so does --with-tickets, with a warning', async (t) => {
+  const home = await folder(t)
+  const { link } = await agent(home)
+  const path = join(home, 'files/film')
+  await writeFile(path, 'film')
+  const trackers = ['http://127.0.0.1:1/SECRET/announce']
+  const { infoHash } = await link.ask({ command: 'publish', path, trackers })
+  const exportWith = (flag: string): Promise<string[]> => {
+    const args = ['agent', 'export', infoHash, '-', flag, '--data-dir', join(home, 'data')]
+    const child = spawn(process.execPath, [SKEP, ...args])
+    return Promise.all([text(child.stdout), text(child.stderr)])
+  }
+  const [current, deprecated] = await Promise.all(['--with-passkeys', '--with-tickets'].map(exportWith))
+  assert.match(current![0]!, /SECRET/)
+  assert.equal(current![1], '')
+  assert.equal(deprecated![0], current![0])
+  assert.match(deprecated![1]!, /--with-tickets is deprecated.*use --with-passkeys/)
+})
+
 test('export overwrites a different file only with --force', async (t) => {
   const home = await folder(t)
   const { link } = await agent(home)

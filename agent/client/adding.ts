@@ -24,15 +24,15 @@ const QUICK_MS = 1500
 /** As the agent takes them (METAINFO_LIMITS). */
 const TORRENT_FILE_MOST_BYTES = 32 * 1024 * 1024
 
-const WITH_TICKETS = [
-  '--with-tickets',
+const WITH_PASSKEYS = [
+  '--with-passkeys',
   'Include all tracker URLs, web seeds and comments. Anyone who gets them can use your passkey.',
 ] as const
 
 export const ADDING_CALLS: readonly Call[] = [
   {
     name: 'add',
-    summary: 'Download torrents, and seed them afterwards.',
+    summary: 'Download torrents, then seed them.',
     words: [
       [
         '<magnet|file|url...>',
@@ -40,14 +40,14 @@ export const ADDING_CALLS: readonly Call[] = [
       ],
     ],
     options: [
-      ['--folder <folder>', "Where its files go, on the agent's machine."],
-      ['--tracker <url...>', 'Trackers beside its own.'],
-      ['--label <label...>', 'To find it by.'],
-      ['--paused', 'Do not begin yet.'],
-      ['--choose', 'Get the list of files only; skep agent prioritize and resume go on from there.'],
-      ['--sequential', 'Pieces in their order, for what is watched while it arrives.'],
+      ['--folder <folder>', "Download directory, on the agent's machine."],
+      ['--tracker <url...>', 'Additional tracker.'],
+      ['--label <label...>', 'Label to assign.'],
+      ['--paused', 'Add the torrent without starting it.'],
+      ['--choose', 'Download only the file list; continue with prioritize and resume.'],
+      ['--sequential', 'Download pieces in order, for streaming.'],
       ['--overwrite', 'Overwrite existing files that differ. Default: keep them and use a numbered name.'],
-      ['--wait', 'Show how far it is, and end when it is complete.'],
+      ['--wait', 'Show progress and exit when the download is complete.'],
     ],
     help:
       'An argument or standard input can list several sources, one per line. A source that fails does not\n' +
@@ -56,27 +56,27 @@ export const ADDING_CALLS: readonly Call[] = [
   },
   {
     name: 'publish',
-    summary: 'Make a torrent of a file or folder, and seed it.',
-    words: [['<path>', "on the agent's machine, below --download-dir or a --share-dir of it"]],
+    summary: 'Create a torrent from a file or directory, and seed it.',
+    words: [['<path>', "on the agent's machine, inside --download-dir or a --share-dir"]],
     options: [
-      ['--name <name>', 'Instead of that of the file or folder.'],
-      ['--tracker <url...>', "Instead of the agent's own."],
-      ['--private', 'Peers are to be had from its trackers only (BEP 27).'],
+      ['--name <name>', 'Torrent name. Default: the name of the file or directory.'],
+      ['--tracker <url...>', "Tracker to use instead of the agent's trackers."],
+      ['--private', 'Create a private torrent: no DHT, PEX or LSD (BEP 27).'],
       ['--version <version>', 'v1 (default), v2 or hybrid. Transmission 3, aria2 and rtorrent need v1.'],
-      ['--comment <text>', 'For people who read the file.'],
-      ['--piece-length <size>', 'Such as 1MiB; chosen by the size where it is not said.'],
-      WITH_TICKETS,
+      ['--comment <text>', 'Comment to store in the .torrent file.'],
+      ['--piece-length <size>', 'Piece size, such as 1MiB. Default: automatic.'],
+      WITH_PASSKEYS,
     ],
     run: publish,
   },
   {
     name: 'export',
-    summary: 'Write the .torrent file of a torrent, and print its magnet link.',
+    summary: 'Write a .torrent file and print the magnet link.',
     words: [
-      ['<torrent>', 'its info-hash, the first digits of it, or its name'],
-      ['[file]', 'to write; NAME.torrent where it is not said; - is standard output'],
+      ['<torrent>', 'info-hash, info-hash prefix or name'],
+      ['[file]', 'output file (default: NAME.torrent); - is standard output'],
     ],
-    options: [WITH_TICKETS, ['--force', 'Overwrite a different file that has the same name.']],
+    options: [WITH_PASSKEYS, ['--force', 'Overwrite a different file that has the same name.']],
     run: exportTorrent,
   },
 ]
@@ -109,7 +109,7 @@ async function* inputsOfEntry(entry: string): AsyncIterable<Input> {
   const missing = await stat(entry).then(() => null, fileFault)
   if (missing === null) yield* readInputs(entry, createReadStream(entry), false)
   else if (readInfoHash(entry) !== null) yield linkInput(entry)
-  else yield invalid(entry, `${missing}, and it is no magnet link, info-hash or URL`)
+  else yield invalid(entry, `${missing}, and it is not a magnet link, info-hash or URL`)
 }
 
 function linkInput(link: string): Input {
@@ -140,7 +140,7 @@ async function readBounded(stream: Readable): Promise<Buffer> {
     length += chunk.length
     if (length > TORRENT_FILE_MOST_BYTES)
       throw new Error(
-        `too large for a .torrent file (more than ${TORRENT_FILE_MOST_BYTES / 2 ** 20} MiB); skep agent publish makes a torrent of it`,
+        `too large for a .torrent file (more than ${TORRENT_FILE_MOST_BYTES / 2 ** 20} MiB); to create a torrent from it, use skep agent publish`,
       )
     chunks.push(chunk)
   }
@@ -163,11 +163,7 @@ async function add(asked: Asked, ...words: string[]): Promise<number> {
         continue
       }
       const { infoHash, name, known, metadataAdded } = result
-      const remark = metadataAdded
-        ? ' (metadata added to its magnet link)'
-        : known
-          ? ' (was there already)'
-          : ''
+      const remark = metadataAdded ? ' (metadata added to its magnet link)' : known ? ' (already added)' : ''
       added.add(infoHash)
       print(json ? JSON.stringify(result) : `${infoHash}  ${harmless(name)}${remark}`.trimEnd())
     }
@@ -195,9 +191,10 @@ async function publish(asked: Asked, path = ''): Promise<number> {
   const { link, json, print, note, options } = asked
   const { name, tracker, version, comment, pieceLength } = options
   const pieceLengthBytes = pieceLength === undefined ? undefined : parseBytes(String(pieceLength))
-  if (pieceLengthBytes === null) throw new UsageError(`--piece-length ${pieceLength}: a size such as 1MiB`)
+  if (pieceLengthBytes === null)
+    throw new UsageError(`--piece-length ${pieceLength}: expected a size such as 1MiB`)
   if (version !== undefined && !isVersion(version))
-    throw new UsageError(`--version ${version}: v1, v2 or hybrid`)
+    throw new UsageError(`--version ${version}: expected v1, v2 or hybrid`)
   let said = 0
   const began = performance.now()
   const published = await link.ask(
@@ -210,7 +207,7 @@ async function publish(asked: Asked, path = ''): Promise<number> {
       ...(version === undefined ? {} : { version }),
       ...(comment === undefined ? {} : { comment: String(comment) }),
       ...(pieceLengthBytes === undefined ? {} : { pieceLengthBytes }),
-      tickets: options.withTickets === true,
+      tickets: options.withPasskeys === true,
     },
     (share) => {
       // Every tenth is enough for a log, and on a terminal.
@@ -232,7 +229,7 @@ function reportLeftOut({ note }: Asked, { ticketsLeftOut, fieldsLeftOut }: Publi
   ]
   if (parts.length === 0) return
   note(`left out or shortened because they can contain your passkey: ${parts.join(', ')}`)
-  note('add --with-tickets to include them, or let the recipient use their own URL with add --tracker')
+  note('add --with-passkeys to include them, or let the recipient use their own URL with add --tracker')
 }
 
 const isVersion = (word: unknown): word is 'v1' | 'v2' | 'hybrid' =>
@@ -241,7 +238,7 @@ const isVersion = (word: unknown): word is 'v1' | 'v2' | 'hybrid' =>
 async function exportTorrent(asked: Asked, word = '', file?: string): Promise<number> {
   const { link, json, print, options } = asked
   const { infoHash } = namedTorrent(word, (await link.ask({ command: 'list' })).torrents)
-  const tickets = options.withTickets === true
+  const tickets = options.withPasskeys === true
   const exported = await link.ask({ command: 'export', torrent: infoHash, tickets })
   const { name, torrent, magnet } = exported
   reportLeftOut(asked, exported)
@@ -258,7 +255,7 @@ async function exportTorrent(asked: Asked, word = '', file?: string): Promise<nu
     const { code } = error as NodeJS.ErrnoException
     const why = {
       EEXIST: 'a different file has this name; name another file, or overwrite it with --force',
-      ENOENT: 'there is no such folder',
+      ENOENT: 'no such directory',
     }[code ?? '']
     throw new AgentError(`${path}: ${why ?? fileFault(error)}`, IO)
   }

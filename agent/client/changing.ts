@@ -18,12 +18,12 @@ import { type Asked, type Call, pathFor, printJson } from './call.ts'
 import { namedFiles, namedTorrent, namedTorrents } from './naming.ts'
 import { waitFor } from './watching.ts'
 
-const TORRENTS = ['<torrent...>', 'info-hashes, their first digits, names, or all'] as const
-const TORRENT = ['<torrent>', 'its info-hash, the first digits of it, or its name'] as const
+const TORRENTS = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as const
+const TORRENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
 
 export const CHANGING_CALLS: readonly Call[] = [
-  { name: 'pause', summary: 'Stop torrents until they are resumed.', words: [TORRENTS], run: each('pause') },
-  { name: 'resume', summary: 'Go on with torrents.', words: [TORRENTS], run: each('resume') },
+  { name: 'pause', summary: 'Pause torrents.', words: [TORRENTS], run: each('pause') },
+  { name: 'resume', summary: 'Resume paused torrents.', words: [TORRENTS], run: each('resume') },
   {
     name: 'remove',
     summary: 'Remove torrents. Their files stay unless --data is given.',
@@ -36,51 +36,51 @@ export const CHANGING_CALLS: readonly Call[] = [
   },
   {
     name: 'label',
-    summary: 'Give torrents labels, or take them away; without options, show them.',
+    summary: 'Add, remove or show labels.',
     words: [TORRENTS],
     options: [
-      ['--add <label...>', 'Such as music; up to 50 characters, no comma.'],
-      ['--remove <label...>', 'One that they have.'],
+      ['--add <label...>', 'Label to add: up to 50 characters, no comma.'],
+      ['--remove <label...>', 'Label to remove.'],
     ],
     run: label,
   },
   {
     name: 'verify',
-    summary: 'Hash all files again, and download what is missing or damaged.',
+    summary: 'Recheck all files, and download missing or corrupt pieces.',
     words: [TORRENTS],
     options: [
       ['--overwrite', 'Repair modified files in place. Default: keep them and continue on a copy.'],
-      ['--wait', 'Show how far it is, and end when all is known to be complete.'],
+      ['--wait', 'Show progress and exit when all data is verified.'],
     ],
     run: each('verify'),
   },
   {
     name: 'move',
-    summary: "Move a torrent's files to another folder of the agent's machine.",
-    words: [TORRENT, ['<folder>', 'below --download-dir or a --share-dir of it']],
+    summary: "Move a torrent's files to another directory.",
+    words: [TORRENT, ['<folder>', 'inside --download-dir or a --share-dir']],
     run: move,
   },
   {
     name: 'rename',
-    summary: 'Give a file of a torrent another name.',
+    summary: 'Rename a file of a torrent.',
     words: [
       TORRENT,
-      ['<file>', 'its number or path, as skep agent show prints them'],
-      ['<name>', 'the new name; the file stays in its folder'],
+      ['<file>', 'file number or path, as listed by skep agent show'],
+      ['<name>', 'the new name; the file stays in its directory'],
     ],
     run: rename,
   },
   {
     name: 'prioritize',
-    summary: 'Choose files, the order of pieces, and whom to prefer.',
+    summary: 'Set file priorities, peer priorities and sequential mode.',
     words: [TORRENT, ['[what=priority...]', 'FILE=skip|low|normal|high, PEER=pin|boost|normal|ban']],
-    options: [['--sequential <on|off>', 'Pieces in their order, for what is watched while it arrives.']],
-    help: 'FILE: its number or path as skep agent show prints it, a folder, or all. PEER: ADDRESS:PORT.',
+    options: [['--sequential <on|off>', 'Download pieces in order, for streaming.']],
+    help: 'FILE is a number or path from skep agent show, a directory, or all. PEER is ADDRESS:PORT.',
     run: prioritize,
   },
   {
     name: 'connect',
-    summary: 'Tell a torrent of peers.',
+    summary: 'Add peers to a torrent.',
     words: [TORRENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
     run: connect,
   },
@@ -90,7 +90,7 @@ type Change = 'pause' | 'resume' | 'verify'
 const DONE: { readonly [change in Change]: string } = {
   pause: 'paused',
   resume: 'resumed',
-  verify: 'being checked',
+  verify: 'verifying',
 }
 
 function each(command: Change) {
@@ -191,7 +191,7 @@ async function rename(asked: Asked, word = '', which = '', name = ''): Promise<n
   const torrent = namedTorrent(word, (await link.ask({ command: 'list' })).torrents).infoHash
   const { files = [] } = await link.ask({ command: 'show', torrent, parts: ['files'] })
   const [found, another] = namedFiles(which, files)
-  if (another !== undefined) throw new UsageError(`${harmless(which)} is more than one file`)
+  if (another !== undefined) throw new UsageError(`${harmless(which)} matches more than one file`)
   const result = await link.ask({ command: 'rename', torrent, file: found!.file, name })
   if (json) printJson(asked, { infoHash: torrent, file: found!.file, name, ...result })
   else print(`renamed: ${harmless(found!.path)} to ${harmless(name)}`)
@@ -207,7 +207,7 @@ async function prioritize(asked: Asked, word = '', ...wishes: string[]): Promise
   const { link, json, print, options } = asked
   const { sequential } = options
   if (sequential !== undefined && sequential !== 'on' && sequential !== 'off')
-    throw new UsageError(`--sequential ${sequential}: on or off`)
+    throw new UsageError(`--sequential ${sequential}: expected on or off`)
   if (sequential === undefined && wishes.length === 0)
     throw new UsageError('prioritize needs FILE=high, PEER=pin or --sequential on')
   const torrent = namedTorrent(word, (await link.ask({ command: 'list' })).torrents).infoHash
@@ -229,27 +229,29 @@ async function prioritize(asked: Asked, word = '', ...wishes: string[]): Promise
     ...(sequential === undefined ? {} : { sequential: sequential === 'on' }),
   })
   if (json) printJson(asked, { infoHash: torrent, files, peers })
-  else print(`set for ${counted(files.length, 'file')} and ${counted(peers.length, 'peer')}`)
+  else print(`priority set for ${counted(files.length, 'file')} and ${counted(peers.length, 'peer')}`)
   return OK
 }
 
 /** `what=wish`; paths may hold the sign, too. */
 function wishOf(word: string): { readonly what: string; readonly wish: string } {
   const at = word.lastIndexOf('=')
-  if (at < 1) throw new UsageError(`${harmless(word)}: FILE=high or PEER=pin`)
+  if (at < 1) throw new UsageError(`${harmless(word)}: expected FILE=high or PEER=pin`)
   return { what: word.slice(0, at), wish: word.slice(at + 1) }
 }
 
 function chosen<P extends string>(wish: string, priorities: readonly P[]): P {
   const found = priorities.find((one) => one === wish)
   if (found !== undefined) return found
-  throw new UsageError(`priority ${wish}: ${priorities.join(', ')}${suggestion(wish, [...priorities])}`)
+  throw new UsageError(
+    `priority ${wish}: expected one of ${priorities.join(', ')}${suggestion(wish, [...priorities])}`,
+  )
 }
 
 async function connect(asked: Asked, word = '', ...peers: string[]): Promise<number> {
   const torrent = namedTorrent(word, (await asked.link.ask({ command: 'list' })).torrents)
   await asked.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers })
   if (asked.json) printJson(asked, { infoHash: torrent.infoHash, peers })
-  else asked.print(`told ${harmless(torrent.name)} of ${counted(peers.length, 'peer')}`)
+  else asked.print(`added ${counted(peers.length, 'peer')} to ${harmless(torrent.name)}`)
   return OK
 }

@@ -20,14 +20,14 @@ export const addGiven = (command: Command): Command =>
   command
     .option(
       '--agent <host:port>',
-      'Control port of the agent, https://HOST:PORT where it has a certificate. Default: as its folder says.',
+      'Control address of the agent; https://HOST:PORT for TLS. Default: read from --data-dir.',
     )
-    .option('--ca <file>', 'Who has signed its certificate, beside the well-known authorities; PEM.')
+    .option('--ca <file>', 'Additional CA certificates to trust (PEM).')
     .option(
       '--data-dir <folder>',
-      `Folder of the agent, in which its token lies. Default: ${DATA_DIR}. [SKEP_AGENT_DATA_DIR]`,
+      `Data directory of the agent, which contains its token. Default: ${DATA_DIR}. [SKEP_AGENT_DATA_DIR]`,
     )
-    .option('--token-file <file>', 'A token, instead of the one in the folder. [SKEP_AGENT_TOKEN]')
+    .option('--token-file <file>', 'Token file to use instead of the one in --data-dir. [SKEP_AGENT_TOKEN]')
 
 type Given = {
   readonly agent?: string
@@ -50,7 +50,7 @@ function placeOf(text: string): string {
   const [, secure = '', place = ''] = /^(https:\/\/)?([^/?#@]+)\/?$/i.exec(text) ?? []
   const url = URL.parse(`ws://${place}`)
   if (url === null || url.host === '')
-    throw new UsageError(`--agent ${text}: HOST:PORT, such as 127.0.0.1:${CONTROL_PORT}`)
+    throw new UsageError(`--agent ${text}: expected HOST:PORT, such as 127.0.0.1:${CONTROL_PORT}`)
   return `${secure.toLowerCase()}${url.hostname}:${url.port || CONTROL_PORT}`
 }
 
@@ -59,16 +59,16 @@ async function tokenOf(folder: string, file: string | undefined, variable = ''):
   const named = file !== undefined || variable === ''
   const token = named ? await read(path).catch((error: unknown) => refuse(path, error)) : variable
   if (TOKEN.test(token)) return token
-  throw new UsageError(`${named ? path : 'SKEP_AGENT_TOKEN'} holds no token`)
+  throw new UsageError(`${named ? path : 'SKEP_AGENT_TOKEN'} contains no valid token`)
 }
 
 function refuse(path: string, error: unknown): never {
   const gone = (error as NodeJS.ErrnoException).code === 'ENOENT'
   throw new AgentError(
     gone
-      ? `no agent has run here: there is no ${path}; ` +
-          'skep agent or skep start runs one, --data-dir names the folder of one that runs elsewhere'
-      : `no token: ${path}: ${fileFault(error)}`,
+      ? `no agent found: ${path} does not exist; ` +
+          'start one with skep agent or skep start, or select one with --data-dir'
+      : `cannot read the token: ${path}: ${fileFault(error)}`,
     gone ? UNAVAILABLE : NO_PERMISSION,
   )
 }

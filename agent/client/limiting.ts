@@ -16,18 +16,18 @@ const SLOW = '50KiB'
 export const LIMITING_CALLS: readonly Call[] = [
   {
     name: 'limit',
-    summary: 'Limit rates of the agent, torrents or a peer; without options, show the limits.',
-    words: [['[torrent...]', 'info-hashes, their first digits, names, or all; none: the whole agent']],
+    summary: 'Set or show the rate limits of the agent, torrents or a peer.',
+    words: [['[torrent...]', 'info-hashes, prefixes, names, or all; omit for the whole agent']],
     options: [
-      ['--down <rate>', 'Bytes a second that come in, such as 500KiB or 20MB, or none.'],
-      ['--up <rate>', 'Bytes a second that go out.'],
-      ['--peer <address:port>', 'Of one peer of the torrent.'],
+      ['--down <rate>', 'Download limit in bytes per second, such as 500KiB or 20MB, or none.'],
+      ['--up <rate>', 'Upload limit in bytes per second, or none.'],
+      ['--peer <address:port>', 'Apply the limits to one peer of the torrent.'],
       ['--alternative <on|off>', 'Also apply the alternative limits; the lower limit wins.'],
-      ['--alternative-down <rate>', 'The alternative limit of what comes in.'],
-      ['--alternative-up <rate>', 'The alternative limit of what goes out.'],
-      ['--schedule <hours>', 'When they hold: 08:00-18:00, 08:00-18:00/mon-fri, or off.'],
-      ['--slow-after <ratio>', 'Who has given so many times what it holds seeds on slowly; or none.'],
-      ['--slow-up <rate>', `How slowly, each such torrent; ${SLOW} where it is not said.`],
+      ['--alternative-down <rate>', 'Alternative download limit.'],
+      ['--alternative-up <rate>', 'Alternative upload limit.'],
+      ['--schedule <hours>', 'Hours of the alternative limits: 08:00-18:00, 08:00-18:00/mon-fri, or off.'],
+      ['--slow-after <ratio>', 'Share ratio from which --slow-up applies, or none.'],
+      ['--slow-up <rate>', `Upload limit per torrent after that ratio. Default: ${SLOW}.`],
     ],
     run: limit,
   },
@@ -39,7 +39,9 @@ function rateOf(flag: string, text: unknown): number | null | undefined {
   if (text === 'none') return null
   const bytes = parseBytes(String(text))
   if (bytes !== null && bytes >= 1024) return bytes
-  throw new UsageError(`--${flag} ${text}: bytes a second such as 500KiB, 1KiB or more, or none`)
+  throw new UsageError(
+    `--${flag} ${text}: expected bytes per second, such as 500KiB (at least 1KiB), or none`,
+  )
 }
 
 async function limit(asked: Asked, ...words: string[]): Promise<number> {
@@ -51,7 +53,7 @@ async function limit(asked: Asked, ...words: string[]): Promise<number> {
   if (words.length > 0) {
     if (Object.keys(options).some((name) => /^(alternative|schedule|slow)/.test(name)))
       throw new UsageError(
-        '--schedule, --alternative and --slow are for the whole agent: leave out the torrent',
+        '--schedule, --alternative and --slow-after apply to the whole agent; omit the torrent',
       )
     const named = namedTorrents(words, (await link.ask({ command: 'list' })).torrents)
     if (down === undefined && up === undefined) {
@@ -71,7 +73,7 @@ async function limit(asked: Asked, ...words: string[]): Promise<number> {
     else asked.print(`limited: ${named.map(({ name }) => harmless(name)).join(', ')}`)
     return OK
   }
-  if (peer !== undefined) throw new UsageError('--peer needs the torrent that it is a peer of')
+  if (peer !== undefined) throw new UsageError('--peer needs a torrent')
   // What is not understood is refused before anything is changed.
   let settings = await link.ask({ command: 'settings' })
   const alternative = alternativeOf(settings, {
@@ -112,7 +114,7 @@ function slowOf(
   const ratio = after === undefined ? slowSeeding?.ratio : Number(after)
   if (ratio === undefined) throw new UsageError('--slow-up needs --slow-after')
   if (!(ratio >= 0.1 && ratio <= 1000))
-    throw new UsageError(`--slow-after ${after}: a ratio such as 2, or none`)
+    throw new UsageError(`--slow-after ${after}: expected a ratio such as 2, or none`)
   return { ratio, up: up ?? slowSeeding?.up ?? parseBytes(SLOW)! }
 }
 
@@ -128,7 +130,8 @@ function alternativeOf(
   { alternative }: Settings,
   { down, up, on, schedule }: Wish,
 ): Settings['alternative'] | null {
-  if (on !== undefined && on !== 'on' && on !== 'off') throw new UsageError(`--alternative ${on}: on or off`)
+  if (on !== undefined && on !== 'on' && on !== 'off')
+    throw new UsageError(`--alternative ${on}: expected on or off`)
   if ([down, up, on, schedule].every((one) => one === undefined)) return null
   const changed = {
     down: down === undefined ? alternative.down : down,
@@ -153,7 +156,9 @@ export function scheduleOf(text: string): Settings['alternative']['schedule'] {
   const [fromMinute, toMinute] = [from, to].map(minuteOf)
   const chosen = days.toLowerCase().split(',').map(daysOf)
   if (fromMinute == null || toMinute == null || chosen.includes(null))
-    throw new UsageError(`--schedule ${text}: such as 08:00-18:00, 22:00-06:00/mon-fri, or off`)
+    throw new UsageError(
+      `--schedule ${text}: expected hours such as 08:00-18:00, 22:00-06:00/mon-fri, or off`,
+    )
   return { fromMinute, toMinute, days: [...new Set(chosen.flatMap((one) => one ?? []))] }
 }
 

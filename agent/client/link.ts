@@ -72,7 +72,7 @@ export class Link {
     const socket = new WebSocket(url, [PROTOCOL, tokenProtocol(token)])
     const link = new Link(place, secure, socket)
     const late = setTimeout(
-      () => link.end(new AgentError(`${place} did not answer in ${PATIENCE_MS / 1000} s`, UNAVAILABLE)),
+      () => link.end(new AgentError(`${place} did not respond within ${PATIENCE_MS / 1000} s`, UNAVAILABLE)),
       PATIENCE_MS,
     )
     try {
@@ -134,20 +134,20 @@ export class Link {
 const noAgent = (place: string, secure: boolean): AgentError =>
   new AgentError(
     secure
-      ? `no agent answers at https://${place}, or its certificate is not believed here: --ca names who signed it`
-      : `no agent answers at ${place}; skep agent runs one, --agent HOST:PORT names another, or https://HOST:PORT`,
+      ? `cannot connect to an agent at https://${place}; if its certificate is from a private CA, pass --ca`
+      : `cannot connect to an agent at ${place}; start one with skep agent, or pass --agent HOST:PORT (https://HOST:PORT for TLS)`,
     UNAVAILABLE,
   )
 
 const endedBy = (code: number, place: string): AgentError => {
   if (code === CLOSE.unauthorized)
     return new AgentError(
-      `the agent at ${place} has another token; --data-dir names its folder, --token-file a token`,
+      `the agent at ${place} rejected the token; check --data-dir or --token-file`,
       NO_PERMISSION,
     )
   if (code === CLOSE.busy) return new AgentError(`the agent at ${place} has too many connections`, TEMPORARY)
-  if (code === CLOSE.stopping) return new AgentError(`the agent at ${place} is stopping`, TEMPORARY)
+  if (code === CLOSE.stopping) return new AgentError(`the agent at ${place} is shutting down`, TEMPORARY)
   if (code === CLOSE.malformed)
-    return new AgentError(`the agent at ${place} speaks another version of the protocol`, FAILURE)
+    return new AgentError(`the agent at ${place} uses a different protocol version`, FAILURE)
   return new AgentError(`the connection to ${place} was lost (code ${code})`, TEMPORARY)
 }

@@ -33,8 +33,8 @@ export function namedTorrent<T extends Named>(word: string, torrents: readonly T
   const what = harmless(word.length > 60 ? `${word.slice(0, 60)}…` : word)
   throw new AgentError(
     found.length === 0
-      ? `no torrent ${what}; skep agent list shows those there are`
-      : `${what} may be any of ${found.length} torrents: ${found
+      ? `no torrent matches ${what}; see skep agent list`
+      : `${what} is ambiguous: it matches ${found.length} torrents: ${found
           .slice(0, 5)
           .map(({ infoHash }) => infoHash)
           .join(', ')}`,
@@ -48,7 +48,7 @@ export function namedTorrent<T extends Named>(word: string, torrents: readonly T
  */
 export function namedFiles(word: string, files: readonly FileRow[]): readonly FileRow[] {
   if (files.length === 0)
-    throw new AgentError('its files are not known until a peer has told what is in it', FAILURE)
+    throw new AgentError('the file list is not available until the metadata is downloaded', FAILURE)
   if (word === 'all') return files
   const found = files.filter(({ file, path }) => path === word || String(file) === word)
   const exact = found.find(({ path }) => path === word) ?? found[0]
@@ -58,8 +58,7 @@ export function namedFiles(word: string, files: readonly FileRow[]): readonly Fi
   const ending = files.filter(({ path }) => path.endsWith(`/${word}`))
   if (ending.length === 1) return ending
   const what = harmless(word)
-  if (ending.length === 0)
-    throw new UsageError(`no file ${what} in it; skep agent show lists them with their numbers`)
+  if (ending.length === 0) throw new UsageError(`no file matches ${what}; see skep agent show`)
   const some = ending.slice(0, 5).map(({ path }) => harmless(path))
-  throw new UsageError(`${what} may be any of ${ending.length} files: ${some.join(', ')}`)
+  throw new UsageError(`${what} is ambiguous: it matches ${ending.length} files: ${some.join(', ')}`)
 }

@@ -18,16 +18,16 @@ const MINUTE_MS = 60_000
 export const PAIRING_CALLS: readonly Call[] = [
   {
     name: 'pair',
-    summary: 'Let a phone or browser command this agent: print an address with a code that is good once.',
-    options: [['--url <url>', 'Where that device finds the page, if a proxy or a balancer leads to it.']],
+    summary: 'Print a one-time link that pairs a phone or browser.',
+    options: [['--url <url>', 'External URL of the web UI, if it is behind a proxy or load balancer.']],
     run: pair,
   },
   {
     name: 'devices',
-    summary: 'List the devices that may command this agent, or revoke one that was lost.',
+    summary: 'List or revoke paired devices.',
     words: [
-      ['[revoke]', 'the word revoke, to end a device and those that came by its codes'],
-      ['[device]', 'its name'],
+      ['[revoke]', 'revoke a device and all devices that it paired'],
+      ['[device]', 'device name'],
     ],
     run: devices,
   },
@@ -39,7 +39,7 @@ async function pair(asked: Asked): Promise<number> {
   const offered = await link.ask({ command: 'pair' })
   const offer = url === null ? offered : { ...offered, origins: [url], local: false }
   const address = pairingAddress(offer.origins[0]!, offer.code)
-  const shown = { drawn: process.stdout.isTTY, hostFlag: '--control-host', again: 'run this again' }
+  const shown = { drawn: process.stdout.isTTY, hostFlag: '--control-host', again: 'run this command again' }
   const far = offer.relay === null ? null : relayedAddress(offer.relay.origin, offer.code, offer.relay.key)
   if (json) printJson(asked, { ...offer, address, relayed: far })
   else print(invitation(offer, shown))
@@ -49,7 +49,7 @@ async function pair(asked: Asked): Promise<number> {
 function originOf(text: string): string {
   const url = URL.parse(text)
   if (url !== null && /^https?:$/.test(url.protocol) && url.pathname === '/') return url.origin
-  throw new UsageError(`--url ${text}: https://HOST or https://HOST:PORT, without a path`)
+  throw new UsageError(`--url ${text}: expected https://HOST or https://HOST:PORT, without a path`)
 }
 
 export type Shown = {
@@ -71,17 +71,17 @@ export function invitation({ code, origins, local, relay }: PairingOffer, shown:
       ? ['', ...qrLines(far ?? address).map((line) => `    ${line}`), '']
       : []
   const more = local
-    ? `Phones cannot reach it yet: ${shown.hostFlag} 0.0.0.0 lets them, a certificate keeps it secret`
+    ? `To connect from other devices, set ${shown.hostFlag} 0.0.0.0 and a TLS certificate`
     : origin.startsWith('https:')
       ? null
-      : 'Without a certificate others on this network could read along'
+      : 'Without TLS, others on this network can read the traffic'
   return [
-    `  The page     ${address}`,
-    `               Or open ${origin} and enter ${spokenCode(code)}. Good once, for two minutes; then ${shown.again}.`,
+    `  Web UI       ${address}`,
+    `               Or open ${origin} and enter ${spokenCode(code)}. The code works once, for two minutes. For a new one: ${shown.again}`,
     ...(far === null
       ? []
       : [
-          `  From afar    ${far}`,
+          `  Via relay    ${far}`,
           `               Or open ${relay!.origin}${AGENTS_PATH} and enter the code there.`,
         ]),
     ...(more === null || far !== null ? [] : [`               ${more} (docs/agent/remote-access.md).`]),
@@ -94,11 +94,14 @@ async function devices(asked: Asked, word?: string, name?: string): Promise<numb
   const { devices: known } = await link.ask({ command: 'devices' })
   if (word === undefined) {
     if (json) printJson(asked, known)
-    else print(known.length === 0 ? `no devices: ${skepCommand()} agent pair lets one in` : table(known))
+    else
+      print(
+        known.length === 0 ? `no paired devices; pair one with ${skepCommand()} agent pair` : table(known),
+      )
     return OK
   }
   if (word !== 'revoke' || name === undefined)
-    throw new UsageError('skep agent devices lists them, skep agent devices revoke NAME ends one')
+    throw new UsageError('expected skep agent devices, or skep agent devices revoke NAME')
   const names = known.map((device) => device.name)
   // People write names as they remember them.
   const device = names.find((each) => each === name) ?? one(names, name)
@@ -111,7 +114,7 @@ async function devices(asked: Asked, word?: string, name?: string): Promise<numb
 function one(names: readonly string[], said: string): string {
   const like = names.filter((each) => each.toLowerCase() === said.toLowerCase())
   if (like.length === 1) return like[0]!
-  throw new UsageError(`there is no device ${harmless(said)}${suggestion(said, [...names])}`)
+  throw new UsageError(`unknown device ${harmless(said)}${suggestion(said, [...names])}`)
 }
 
 function table(devices: readonly DeviceRow[]): string {

@@ -83,7 +83,7 @@ export function torrentTable(torrents: readonly TorrentRow[], columns: number): 
 /** The agent in a line: what it does altogether. */
 export function agentLine({ agent, torrents }: Listed): string {
   const { name, downBytesPerSecond, upBytesPerSecond, freeBytes, alternative, downLimit, upLimit } = agent
-  const limit = (of: number | null): string => (of === null ? '' : ` of at most ${rate(of)}`)
+  const limit = (of: number | null): string => (of === null ? '' : ` (limit ${rate(of)})`)
   return [
     `${harmless(name) || 'agent'}: ${counted(torrents.length, 'torrent')}`,
     `down ${rate(downBytesPerSecond)}${limit(downLimit)}, up ${rate(upBytesPerSecond)}${limit(upLimit)}`,
@@ -111,24 +111,26 @@ export function torrentText(
   const { infoHash, folder, downloadedBytes, uploadedBytes, seeders, leechers } = torrent
   const swarm =
     seeders === null && leechers === null
-      ? 'no tracker has told of its swarm'
+      ? 'swarm size unknown'
       : `${counted(seeders ?? 0, 'seeder')} and ${counted(leechers ?? 0, 'leecher')} in the swarm`
   return [
     progressLine(torrent),
     `  info-hash ${infoHash}${torrent.private ? ', private' : ''}`,
     `  in ${harmless(folder)}`,
     `  downloaded ${size(downloadedBytes)}, uploaded ${size(uploadedBytes)}; ${swarm}`,
-    ...(isOnlySeed(torrent) ? ['  the only seed: without it nobody can finish'] : []),
+    ...(isOnlySeed(torrent) ? ['  only seed: other peers need this agent to finish'] : []),
     ...(torrent.downLimit === null && torrent.upLimit === null ? [] : [`  limits ${ratesText(torrent)}`]),
-    ...(torrent.slowed ? ['  has given enough, and seeds on slowly (skep agent limit --slow-after)'] : []),
+    ...(torrent.slowed ? ['  share ratio reached, upload is limited (skep agent limit --slow-after)'] : []),
     ...(torrent.labels.length === 0 ? [] : [`  labels ${harmless(torrent.labels.join(', '))}`]),
     ...(pieces === undefined
       ? []
-      : [`  ${counted(pieces.count, 'piece')} of ${size(pieces.lengthBytes)}, ${pieces.begun.length} begun`]),
+      : [
+          `  ${counted(pieces.count, 'piece')} of ${size(pieces.lengthBytes)}, ${pieces.begun.length} in progress`,
+        ]),
     ...(trackers ?? []).map(
       ({ url, tier, state, problem, answeredBy }) =>
         `  tracker ${tier + 1}  ${harmless(url)}  ${problem === null ? state : `${state}: ${harmless(problem)}`}` +
-        `${answeredBy === null ? '' : `, ${answeredBy} answered`}`,
+        `${answeredBy === null ? '' : `, response from ${answeredBy}`}`,
     ),
     ...(webSeeds ?? []).flatMap(webSeedLines),
     ...(files ?? []).map(
@@ -169,12 +171,12 @@ const HAPPENED: Readonly<Record<LogRow['what'], string>> = {
   failed: 'failed:',
   moved: 'moved to',
   conflict: 'name conflict:',
-  disk: 'the disk refuses:',
-  ready: 'the disk is there again',
-  wrong: 'a piece was wrong, and is fetched again',
-  banned: 'a peer was banned:',
-  answers: 'a tracker answers:',
-  silent: 'a tracker fails:',
+  disk: 'disk error:',
+  ready: 'disk available again',
+  wrong: 'a piece failed the hash check and will be downloaded again',
+  banned: 'peer banned:',
+  answers: 'tracker working:',
+  silent: 'tracker error:',
   source: 'cannot get the .torrent file of the magnet link:',
 }
 
@@ -193,8 +195,8 @@ export function limitsText({ down, up, alternative, slowSeeding }: Settings, inF
     `alternative  ${ratesText({ downLimit: alternative.down, upLimit: alternative.up })}; ${on ? 'on' : hours}`,
     ...(slowSeeding === null
       ? []
-      : [`seeding      up ${limitText(slowSeeding.up)} each from ratio ${slowSeeding.ratio} on`]),
-    `in force     ${ratesText(inForce)}`,
+      : [`seeding      up ${limitText(slowSeeding.up)} per torrent after ratio ${slowSeeding.ratio}`]),
+    `active       ${ratesText(inForce)}`,
   ].join('\n')
 }
 

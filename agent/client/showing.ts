@@ -12,25 +12,25 @@ import { drawUntil, watch } from './watching.ts'
 export const SHOWING_CALLS: readonly Call[] = [
   {
     name: 'list',
-    summary: 'All torrents: state, progress, rates, peers.',
+    summary: 'List torrents with their state, progress, rates and peers.',
     options: [
-      ['--label <label>', 'Only those that have it.'],
-      ['--watch', 'Go on showing what changes, until Ctrl-C; with --json a line each time.'],
+      ['--label <label>', 'List only torrents with this label.'],
+      ['--watch', 'Keep updating until Ctrl-C. With --json, print one line per update.'],
     ],
     run: list,
   },
   {
     name: 'show',
-    summary: 'One torrent with its files, peers and trackers.',
-    words: [['<torrent>', 'its info-hash, the first digits of it, or its name']],
+    summary: 'Show the files, peers and trackers of a torrent.',
+    words: [['<torrent>', 'info-hash, info-hash prefix or name']],
     run: show,
   },
   {
     name: 'media',
-    summary: 'An address under which players and browsers get a file, also while it arrives.',
+    summary: 'Print a URL that streams a file, even while it downloads.',
     words: [
-      ['<torrent>', 'its info-hash, the first digits of it, or its name'],
-      ['[file]', 'its number or path; the largest one where it is not said'],
+      ['<torrent>', 'info-hash, info-hash prefix or name'],
+      ['[file]', 'file number or path (default: the largest file)'],
     ],
     run: media,
   },

@@ -44,7 +44,7 @@ export async function drawUntil(
   const screen = new LiveScreen(process.stdout, (columns, rows) =>
     listed === null
       ? []
-      : [...lines(listed, columns).slice(0, rows - 1), fitted('Ctrl-C ends this', columns)],
+      : [...lines(listed, columns).slice(0, rows - 1), fitted('Press Ctrl-C to exit', columns)],
   )
   try {
     await watch(link, signal, (now) => {

@@ -26,8 +26,8 @@ test('a torrent is named by digits, magnet link or name; never one of two', () =
   assert.equal(namedTorrent('ABCD1', all), a)
   assert.equal(namedTorrent(`magnet:?xt=urn:btih:${b.infoHash}&dn=x`, all), b)
   assert.equal(namedTorrent('two', all), b)
-  assert.throws(() => namedTorrent('abcd', all), /any of 2 torrents/)
-  assert.throws(() => namedTorrent('abc', all), /no torrent abc/)
+  assert.throws(() => namedTorrent('abcd', all), /is ambiguous: it matches 2 torrents/)
+  assert.throws(() => namedTorrent('abc', all), /no torrent matches abc/)
   assert.deepEqual(namedTorrents(['two', 'all'], all), [b, a, c])
   assert.deepEqual(namedTorrents(['all'], []), [])
 })
@@ -36,8 +36,11 @@ test('a file is named by the end of its path where no other ends so', () => {
   const files = [file(0, 'one/song.mp3'), file(1, 'two/song.mp3'), file(2, 'two/art/song.jpg')]
   assert.deepEqual(namedFiles('song.jpg', files), [files[2]])
   assert.deepEqual(namedFiles('one/song.mp3', files), [files[0]])
-  assert.throws(() => namedFiles('song.mp3', files), /may be any of 2 files: one\/song.mp3, two\/song.mp3/)
-  assert.throws(() => namedFiles('ong.jpg', files), /no file ong.jpg/)
+  assert.throws(
+    () => namedFiles('song.mp3', files),
+    /is ambiguous: it matches 2 files: one\/song.mp3, two\/song.mp3/,
+  )
+  assert.throws(() => namedFiles('ong.jpg', files), /no file matches ong.jpg/)
 })
 
 test('a file is named by number, path or folder; a path wins over a number', () => {
@@ -48,8 +51,8 @@ test('a file is named by number, path or folder; a path wins over a number', () 
   assert.deepEqual(named('a'), [0, 1])
   assert.deepEqual(named('a/'), [0, 1])
   assert.equal(named('all').length, 4)
-  assert.throws(() => named('b'), /no file b/)
-  assert.throws(() => namedFiles('0', []), /not known until a peer/)
+  assert.throws(() => named('b'), /no file matches b/)
+  assert.throws(() => namedFiles('0', []), /not available until the metadata/)
 })
 
 test('hours with and without days, over midnight and over the week', () => {

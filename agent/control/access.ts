@@ -43,9 +43,9 @@ export class Access {
   strange(host: string | undefined, origin: string | undefined): string | null {
     const asked = URL.parse(`http://${host ?? ''}`)
     if (asked === null || !this.isOurs(asked.hostname))
-      return `the control port is not known as "${host ?? ''}": use its address, or localhost, or allow the name with --control-names`
+      return `host name "${host ?? ''}" is not allowed: use an IP address or localhost, or add the name to --control-names`
     if (origin !== undefined && URL.parse(origin)?.host !== asked.host)
-      return `a page of ${origin} may not speak to this agent`
+      return `cross-origin requests from ${origin} are not allowed`
     return null
   }
 

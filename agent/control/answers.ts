@@ -25,7 +25,7 @@ export class Answers<T> {
     const known = this.kept.get(key)
     if (known !== undefined && nowMs - known.atMs < KEPT_MS) {
       if (known.sum === sum) return known.answer
-      return Promise.reject(new Refusal('malformed', 'key: it came with another command before'))
+      return Promise.reject(new Refusal('malformed', 'key: already used for a different command'))
     }
     this.kept.delete(key)
     // In the order in which they came.

@@ -36,7 +36,7 @@ export class ClusterRelay {
 
   async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const body = await bodyOf(request, REQUEST_MOST_BYTES)
-    if (body === null) return refuse(response, 413, 'resource_exhausted', 'the request is too long')
+    if (body === null) return refuse(response, 413, 'resource_exhausted', 'the request is too large')
     const gone = new AbortController()
     response.once('close', () => gone.abort())
     const { origins, first } = this
@@ -47,13 +47,14 @@ export class ClusterRelay {
       // Whoever was waited for in vain is not asked first again, also where the page has given up before.
       this.first = answer === 'silent' ? (at + 1) % origins.length : at
       if (gone.signal.aborted) return
-      if (answer === 'silent') return refuse(response, 504, 'deadline_exceeded', 'the tracker says nothing')
+      if (answer === 'silent')
+        return refuse(response, 504, 'deadline_exceeded', 'the tracker did not respond in time')
       const { 'content-type': type = 'application/json' } = answer.headers
       response.writeHead(answer.statusCode ?? 502, { 'content-type': type, 'cache-control': 'no-store' })
       await pipeline(answer, response).catch(() => response.destroy())
       return
     }
-    refuse(response, 503, 'unavailable', 'no tracker answers beside this agent')
+    refuse(response, 503, 'unavailable', 'the local tracker cluster is unreachable')
   }
 
   /**

@@ -104,7 +104,7 @@ export class Devices {
     const known = token === null ? null : this.of(token)
     if (known !== null) return { token: token!, name: known.device }
     if (this.devices.size >= DEVICES_MOST)
-      throw new Refusal('busy', `${DEVICES_MOST} devices are paired: revoke one that is not used any more`)
+      throw new Refusal('busy', `${DEVICES_MOST} devices are paired, which is the limit; revoke one first`)
     const made = randomBytes(32).toString('base64url')
     const free = this.freeName(name || 'Device')
     const device = new Device({
@@ -145,7 +145,7 @@ export class Devices {
 
   /** Returns who is out. Rejects with `Refusal`; they are out also where it cannot be written down. */
   async revoke(name: string): Promise<string[]> {
-    if (!this.devices.has(name)) throw new Refusal('unknown', `there is no device ${name}`)
+    if (!this.devices.has(name)) throw new Refusal('unknown', `unknown device ${name}`)
     const out = [name]
     for (const each of out) {
       for (const { kept } of this.devices.values()) if (kept.pairedBy === each) out.push(kept.name)

@@ -68,7 +68,7 @@ export class Media {
   /** Good while `holder` may command. Throws `Refusal`. */
   urlOf(infoHash: string, file: number, holder: Holder): MediaUrl {
     const found = this.agent.mediaFile(infoHash, file)
-    if (found === null) throw new Refusal('unknown', `there is no file ${file} in a torrent ${infoHash}`)
+    if (found === null) throw new Refusal('unknown', `file ${file} not found in torrent ${infoHash}`)
     const { signature, expiresAt } = this.access.signMedia({ infoHash, file }, holder, this.now())
     const name = encodeURIComponent(found.name.toWellFormed())
     return {
@@ -81,7 +81,7 @@ export class Media {
   /** Rejects with `Refusal`. */
   async read({ torrent, file, from }: Wanted, signal: AbortSignal): Promise<Stretch> {
     const found = this.agent.mediaFile(torrent, file)
-    if (found === null) throw new Refusal('unknown', `there is no file ${file} in a torrent ${torrent}`)
+    if (found === null) throw new Refusal('unknown', `file ${file} not found in torrent ${torrent}`)
     const { name, sizeBytes } = found
     const to = Math.min(sizeBytes, from + STRETCH_BYTES)
     const parts: Uint8Array[] = []
@@ -89,7 +89,7 @@ export class Media {
       for await (const part of found.read(from, to, AbortSignal.any([signal, this.stopping.signal])))
         parts.push(part)
     const bytes = Buffer.concat(parts)
-    if (from + bytes.length < to) throw new Refusal('impossible', 'the torrent rests: resume it first')
+    if (from + bytes.length < to) throw new Refusal('impossible', 'the torrent is paused; resume it first')
     return { bytes: bytes.toString('base64'), sizeBytes, type: typeOf(name) ?? SAVED }
   }
 
@@ -101,14 +101,10 @@ export class Media {
     const place = { infoHash, file: Number(file) }
     const holder = this.access.signedFor(place, Number(expiresAt), signature, this.now())
     if (holder === null)
-      return refuse(
-        response,
-        403,
-        'this address has no valid signature, or no longer: ask the agent for another',
-      )
+      return refuse(response, 403, 'the signature of this URL is invalid or has expired; request a new URL')
     const found = this.find(infoHash, Number(file))
     if (found instanceof Refusal) return refuse(response, 409, found.message)
-    if (found === null) return refuse(response, 404, 'the torrent is gone')
+    if (found === null) return refuse(response, 404, 'the torrent was removed')
     const range = rangeOf(request.headers.range, found.sizeBytes)
     const type = typeOf(found.name)
     response.setHeader('accept-ranges', 'bytes')
@@ -122,7 +118,7 @@ export class Media {
       )
     if (range === null) {
       response.setHeader('content-range', `bytes */${found.sizeBytes}`)
-      return refuse(response, 416, 'there are no such bytes in it')
+      return refuse(response, 416, 'range not satisfiable')
     }
     const { from, to } = range
     if (range.partial) response.setHeader('content-range', `bytes ${from}-${to - 1}/${found.sizeBytes}`)

@@ -94,7 +94,7 @@ export class Page implements Follower {
 
   private abort(error: unknown, operation: string): void {
     this.o.bug(error, operation)
-    this.o.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the log of the agent')
+    this.o.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the agent log')
   }
 
   private async handle(text: string): Promise<void> {
@@ -130,7 +130,10 @@ export class Page implements Follower {
     this.running++
     try {
       if (this.running > COMMANDS_MOST)
-        throw new Refusal('busy', `${COMMANDS_MOST} commands are under way: wait for one of their answers`)
+        throw new Refusal(
+          'busy',
+          `${COMMANDS_MOST} commands are in progress, which is the limit; wait for a response`,
+        )
       reply = { kind: 'reply', id, result: await this.once(command) }
     } catch (error) {
       if (!(error instanceof Refusal)) this.o.bug(error, command.command)
@@ -140,7 +143,7 @@ export class Page implements Follower {
         error:
           error instanceof Refusal
             ? { code: error.code, message: error.message }
-            : { code: 'internal', message: 'the agent met an error of its own; its log has more' },
+            : { code: 'internal', message: 'internal error; see the agent log' },
       }
     } finally {
       this.running--
@@ -210,7 +213,7 @@ export class Page implements Follower {
     this.watched = null
     if (infoHash === null || this.gone) return
     if (this.o.agent.details(infoHash, []) === null)
-      throw new Refusal('unknown', `there is no torrent ${infoHash}`)
+      throw new Refusal('unknown', `unknown torrent ${infoHash}`)
     const watched: Watched = { infoHash, parts, files: [], told: new Map(), timer: undefined }
     this.watched = watched
     this.look(watched)

@@ -19,7 +19,7 @@ export async function answerPairing(
 ): Promise<Answer> {
   const body = await bodyOf(request, REQUEST_MOST_BYTES)
   const asked = body === null ? null : readPairingRequest(String(body))
-  if (asked === null) return { code: 400, text: 'a pairing request is JSON with code and name\n' }
+  if (asked === null) return { code: 400, text: 'a pairing request must be JSON with code and name\n' }
   try {
     const reply = await devices.pair(asked, nowMs)
     return { code: 200, text: JSON.stringify(reply), type: 'application/json' }

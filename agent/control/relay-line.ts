@@ -100,7 +100,7 @@ export class RelayLine {
   private listen(socket: WebSocket): void {
     clearTimeout(this.timer)
     this.timer = setTimeout(() => {
-      this.lost(socket, 0, 'it says nothing')
+      this.lost(socket, 0, 'the relay timed out')
       socket.close()
     }, SILENCE_MS)
   }
@@ -141,7 +141,7 @@ export class RelayLine {
     const wait = code === CLOSE.unauthorized ? RETRY_MOST_MS : this.retryMs
     this.retryMs = Math.min(Math.max(this.retryMs * 2, RETRY_LEAST_MS), RETRY_MOST_MS)
     this.reached = false
-    this.o.note(false, reason || 'it cannot be reached')
+    this.o.note(false, reason || 'the relay is unreachable')
     this.timer = setTimeout(() => this.dial(), wait * (0.75 + Math.random() / 2))
   }
 

@@ -49,7 +49,7 @@ export class RelayedPage {
   constructor(first: Uint8Array, calls: Calls, send: (kind: number, body: Uint8Array) => void) {
     this.o = calls
     this.send = send
-    this.late = setTimeout(() => this.end(CLOSE.unauthorized, 'nothing was said'), FIRST_MS)
+    this.late = setTimeout(() => this.end(CLOSE.unauthorized, 'handshake timed out'), FIRST_MS)
     if (first[0] === TO.key) this.byKey(first.subarray(1))
     else this.byCode(first.subarray(1))
   }
@@ -57,7 +57,7 @@ export class RelayedPage {
   private byKey(called: Uint8Array): void {
     const answered = answer(this.o.secret, TALK, called)
     if (answered === null) {
-      this.end(CLOSE.malformed, 'this is no call')
+      this.end(CLOSE.malformed, 'invalid handshake')
       return
     }
     this.send(FRAME.data, answered.message)
@@ -76,7 +76,7 @@ export class RelayedPage {
     const shared = share({ password: offered.code, channel, session, begins: false })
     const secret = theirs.length === SHARE_BYTES ? shared.finish(theirs) : null
     if (secret === null) {
-      this.end(CLOSE.malformed, 'this is no call')
+      this.end(CLOSE.malformed, 'invalid handshake')
       return
     }
     this.send(FRAME.data, shared.share)
@@ -116,7 +116,7 @@ export class RelayedPage {
     const asked = text.length > FIRST_MOST_BYTES ? null : readPairingRequest(text)
     if (asked !== null) void this.pair({ ...asked, code: this.code ?? asked.code })
     else if (this.code === null) this.enter(text)
-    else this.sealed!.close(CLOSE.malformed, 'a pairing request is JSON with code and name')
+    else this.sealed!.close(CLOSE.malformed, 'a pairing request must be JSON with code and name')
   }
 
   private async pair(asked: Parameters<Devices['pair']>[0]): Promise<void> {
@@ -135,12 +135,12 @@ export class RelayedPage {
     const holder = this.o.devices.find(token)
     const sealed = this.sealed!
     if (holder === null) {
-      sealed.close(CLOSE.unauthorized, 'this device is not known here')
+      sealed.close(CLOSE.unauthorized, 'this device is not paired')
       return
     }
     this.entered = this.o.enter(holder, {
       send: (text) => {
-        if (sealed.unread > UNREAD_MOST_BYTES) this.end(CLOSE.busy, 'it does not read')
+        if (sealed.unread > UNREAD_MOST_BYTES) this.end(CLOSE.busy, 'send buffer limit exceeded')
         else sealed.send(text)
       },
       get unread() {

@@ -39,7 +39,7 @@ const PING_MS = 20_000
 /** A closed connection that the other side does not close is ended after so long, milliseconds. */
 const CLOSE_MS = 1000
 const LOOPBACK = /^(::ffff:)?127\.|^::1$/
-const ENCRYPTED = 'from other machines this port is asked by https:// and wss:// only'
+const ENCRYPTED = 'remote clients must use https:// or wss:// on this port'
 
 export type Answer = { readonly code: number; readonly text: string; readonly type?: string }
 
@@ -121,7 +121,7 @@ export class ControlServer {
   async stop(): Promise<void> {
     clearInterval(this.pinging)
     const closed = new Promise((resolve) => this.http.close(resolve))
-    for (const webSocket of this.pages.keys()) end(webSocket, CLOSE.stopping, 'the agent stops')
+    for (const webSocket of this.pages.keys()) end(webSocket, CLOSE.stopping, 'the agent is shutting down')
     this.media.stop()
     this.http.closeIdleConnections()
     const late = setTimeout(this.cut, CLOSE_MS)
@@ -149,11 +149,11 @@ export class ControlServer {
       if (pairs) return say(await answerPairing(request, this.o.devices, this.o.now()))
       if (await this.media.answer(request, response)) return
       if (this.answerPage(request, response)) return
-      say((await this.o.get(url.split('?')[0]!)) ?? { code: 404, text: 'there is nothing here\n' })
+      say((await this.o.get(url.split('?')[0]!)) ?? { code: 404, text: 'not found\n' })
     } catch (error) {
       this.o.bug(error, `GET ${url.split('?')[0]}`)
       if (response.headersSent) response.destroy()
-      else say({ code: 500, text: 'the agent met an error of its own; its log has more\n' })
+      else say({ code: 500, text: 'internal error; see the agent log\n' })
     }
   }
 
@@ -161,8 +161,9 @@ export class ControlServer {
     const { access, cluster } = this.o
     const holder = access.bearer(request.headers.authorization)
     if (holder === null)
-      return refuse(response, 401, 'unauthenticated', 'the agent needs its token (authorization: Bearer ...)')
-    if (cluster === null) return refuse(response, 404, 'unimplemented', 'no cluster runs beside this agent')
+      return refuse(response, 401, 'unauthenticated', 'a valid token is required (authorization: Bearer ...)')
+    if (cluster === null)
+      return refuse(response, 404, 'unimplemented', 'this agent has no local tracker cluster')
     const revoked = (): void => void response.destroy()
     holder.revoked.addEventListener('abort', revoked)
     await cluster.answer(request, response).catch((error: Error) => response.destroy(error))
@@ -200,16 +201,18 @@ export class ControlServer {
     }
     if (strange !== null || url !== CONTROL_PATH) {
       const [code, text] =
-        strange === null ? ['404 Not Found', `${CONTROL_PATH} is here`] : ['403 Forbidden', strange]
+        strange === null
+          ? ['404 Not Found', `the WebSocket endpoint is ${CONTROL_PATH}`]
+          : ['403 Forbidden', strange]
       socket.end(`HTTP/1.1 ${code}\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n${text}\n`)
       return
     }
     const holder = access.holder(headers['sec-websocket-protocol'])
     const [code, reason] =
       holder === null
-        ? [CLOSE.unauthorized, "no token of this agent's: skep agent pair lets a device in"]
+        ? [CLOSE.unauthorized, 'invalid token; pair this device with skep agent pair']
         : this.pages.size >= PAGES_MOST
-          ? [CLOSE.busy, `${PAGES_MOST} programs are connected`]
+          ? [CLOSE.busy, `too many connections (limit ${PAGES_MOST})`]
           : [null, '']
     // Browsers tell a page no more of a refused handshake than that it failed; a close code they do tell.
     const server = code === null ? this.webSockets : this.refusing
@@ -247,7 +250,7 @@ export class ControlServer {
     const connected = { answeredPing: true }
     this.pages.set(webSocket, connected)
     webSocket.on('message', (data: RawData, binary) => {
-      if (binary) end(webSocket, CLOSE.malformed, 'messages are text')
+      if (binary) end(webSocket, CLOSE.malformed, 'binary messages are not supported')
       else if (webSocket.readyState === webSocket.OPEN) entered.hear(String(data))
     })
     // Any bytes count as a pong, which may be queued behind the slow upload of a large .torrent file.
@@ -264,7 +267,7 @@ export class ControlServer {
   enter(holder: Holder, socket: Socket, isFar = false): Entered {
     const { agent, devices, push, now, bug } = this.o
     const media = (infoHash: string, file: number): MediaPlaced => {
-      if (isFar) throw new Refusal('impossible', 'through a cluster a file has no address: `read` it')
+      if (isFar) throw new Refusal('impossible', 'media URLs are not available through the relay; use `read`')
       return this.media.urlOf(infoHash, file, holder)
     }
     const desk: DeviceDesk = {

@@ -68,7 +68,7 @@ export async function fetchWithin(url: string, limits: FetchLimits): Promise<Fet
       retryAfterSeconds: retryAfter(answer),
     }
   } catch (error) {
-    if (late.signal.aborted) return { ok: false, reason: `no answer within ${limits.timeoutMs / 1000} s` }
+    if (late.signal.aborted) return { ok: false, reason: `no response within ${limits.timeoutMs / 1000} s` }
     const magnet = error instanceof Failed ? error.magnet : undefined
     return { ok: false, reason: reasonOf(error as Error), ...(magnet && { magnet }) }
   } finally {
@@ -88,14 +88,14 @@ export type Asking = Pick<FetchLimits, 'reach' | 'family' | 'headers' | 'agents'
 export async function open(first: string, limits: Asking): Promise<Headed> {
   let url = URL.parse(first)
   for (let redirects = 0; ; redirects++) {
-    if (url === null || !/^https?:$/.test(url.protocol)) throw new Failed('no URL of http:// or https://')
+    if (url === null || !/^https?:$/.test(url.protocol)) throw new Failed('not an http:// or https:// URL')
     const place = placeOf(url.href)
     if (place === null) throw new Failed('the URL has no valid host and port')
     const resolved = await limits.reach.resolve(place)
     if (!resolved.ok) throw new Failed(resolved.reason)
     const { family } = limits
     const addresses = resolved.addresses.filter((one) => !family || one.includes(':') === (family === 6))
-    if (addresses.length === 0) throw new Failed(`${place.host} has no address of IPv${family}`)
+    if (addresses.length === 0) throw new Failed(`${place.host} has no IPv${family} address`)
     const from = url
     const { answer, address } = await firstOf(addresses, limits.signal, (one, signal) =>
       ask(from, place, one, { ...limits, signal }),
@@ -112,7 +112,7 @@ export async function open(first: string, limits: Asking): Promise<Headed> {
     if (redirects === REDIRECTS_MOST) throw new Failed(`more than ${REDIRECTS_MOST} redirects`)
     url = URL.parse(headers.location, url.href)
     if (from.protocol === 'https:' && url?.protocol === 'http:')
-      throw new Failed(`${place.host} leads from https:// to http://`)
+      throw new Failed(`${place.host} redirects from https:// to http://`)
   }
 }
 
@@ -203,14 +203,14 @@ async function bodyOf(answer: IncomingMessage, bytesMost: number): Promise<Uint8
   })
 }
 
-const STRANGE = 'its certificate is signed by nobody who is believed here: --ca names further authorities'
+const STRANGE = 'the certificate is not signed by a trusted CA; add the CA with --ca'
 
 const REASONS: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'the connection was refused',
-  ECONNRESET: 'the connection was closed before an answer',
-  EHOSTUNREACH: 'there is no way to it',
-  ENETUNREACH: 'there is no way to it',
-  ETIMEDOUT: 'no connection came about',
+  ECONNRESET: 'the connection was closed before a response',
+  EHOSTUNREACH: 'the host is unreachable',
+  ENETUNREACH: 'the host is unreachable',
+  ETIMEDOUT: 'the connection timed out',
   DEPTH_ZERO_SELF_SIGNED_CERT: STRANGE,
   SELF_SIGNED_CERT_IN_CHAIN: STRANGE,
   UNABLE_TO_GET_ISSUER_CERT: STRANGE,

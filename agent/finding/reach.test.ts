@@ -46,12 +46,11 @@ test('what the user named is reached, but no other port of it and no other name'
   reach.name(['udp://127.0.0.1:5550/'])
   assert.equal(await ok('udp://127.0.0.1:5550'), true)
   assert.deepEqual(await reach.resolve(placeOf('udp://10.0.0.1:1')!), {
-    ...{ ok: false, reason: '10.0.0.1 is a private address, which only the user may name, by --tracker' },
+    ...{ ok: false, reason: '10.0.0.1 is a private address; allow it with --tracker' },
   })
   assert.deepEqual(await reach.resolve(placeOf('http://rebound.example/')!), {
     ok: false,
-    reason:
-      'rebound.example leads to 10.1.1.1, which is a private address, which only the user may name, by --tracker',
+    reason: 'rebound.example resolves to 10.1.1.1, which is a private address; allow it with --tracker',
   })
 })
 

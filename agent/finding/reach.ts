@@ -105,10 +105,10 @@ export function newReach(
     const bytes = bytesOf(address)
     const scope = scopeOf(address)
     if (scope === 'global') return null
-    if (bytes === null || scope === 'never') return 'is an address that nobody has'
+    if (bytes === null || scope === 'never') return 'is not a valid unicast address'
     if (isNamed(place)) return null
     if (scope === 'private' && isNeighbour(address, networks())) return null
-    return `is a ${scope} address, which only the user may name, by --tracker`
+    return `is a ${scope} address; allow it with --tracker`
   }
   return {
     name,
@@ -119,8 +119,8 @@ export function newReach(
       const addresses = new Set(found.filter((address) => refusal(address, place) === null))
       if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, ADDRESSES_MOST) }
       const [first] = found
-      const leads = first === place.host ? '' : `leads to ${first}, which `
-      const reason = first === undefined ? 'is not known' : `${leads}${refusal(first, place)}`
+      const leads = first === place.host ? '' : `resolves to ${first}, which `
+      const reason = first === undefined ? 'cannot be resolved' : `${leads}${refusal(first, place)}`
       return { ok: false, reason: `${place.host} ${reason}` }
     },
   }

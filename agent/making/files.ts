@@ -42,11 +42,12 @@ export async function findFiles(path: string, hidden: boolean): Promise<Sources>
     throw new Unfit(error.message)
   })
   if (top.isFile()) return { folder: false, files: [sourceAt(path, [])], leftOut: 0 }
-  if (!top.isDirectory()) throw new Unfit(`${path} is no file and no folder`)
+  if (!top.isDirectory()) throw new Unfit(`${path} is not a regular file or directory`)
   const files: Source[] = []
   let leftOut = 0
   const look = async (below: readonly string[]): Promise<void> => {
-    if (below.length > DEPTH_MOST) throw new Unfit(`more than ${DEPTH_MOST} folders in each other`)
+    if (below.length > DEPTH_MOST)
+      throw new Unfit(`directories are nested more than ${DEPTH_MOST} levels deep`)
     const entries = await readdir(join(path, ...below), { withFileTypes: true, encoding: 'buffer' })
     for (const entry of entries.sort((a, b) => Buffer.compare(a.name, b.name))) {
       const name = nameOf(entry, join(path, ...below))
@@ -65,7 +66,7 @@ export async function findFiles(path: string, hidden: boolean): Promise<Sources>
 function nameOf({ name }: Dirent<Buffer>, folder: string): string {
   const text = name.toString()
   if (Buffer.from(text).equals(name)) return text
-  throw new Unfit(`${join(folder, text)}: its name is no UTF-8; rename it first`)
+  throw new Unfit(`${join(folder, text)}: the name is not valid UTF-8; rename it first`)
 }
 
 /** One after the other: a thousand files take a few milliseconds so, and ten times as long by promises. */

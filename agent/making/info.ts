@@ -39,12 +39,12 @@ export function pieceLengthFor(sizeBytes: number): number {
 /** Null: it will do. */
 export function faultOfPieceLength(lengthBytes: number, sizeBytes: number): string | null {
   if (lengthBytes < LEAF_BYTES || lengthBytes > PIECE_MOST_BYTES || !Number.isInteger(Math.log2(lengthBytes)))
-    return `pieces of ${lengthBytes} bytes: a power of two from 16 KiB to 256 MiB is needed`
+    return `invalid piece length of ${lengthBytes} bytes: expected a power of two from 16 KiB to 256 MiB`
   const [pieces, most] = [
     Math.ceil(sizeBytes / lengthBytes),
     Math.floor(METAINFO_LIMITS.bytes / (SHA1_BYTES + NODE_BYTES) / 2),
   ]
-  return pieces > most ? `${pieces} pieces: at most ${most} are possible, take larger ones` : null
+  return pieces > most ? `${pieces} pieces exceed the limit of ${most}; use a larger piece length` : null
 }
 
 /** The run of bytes that is hashed: with padding behind each file (BEP 47) where there is a version 2. */

@@ -95,7 +95,7 @@ test('what no torrent can be made of is said in words', async () => {
   write('blank/ /a', 1)
   for (const [making, reason] of [
     [{ path: join(folder, 'not-there') }, /no such file/],
-    [{ path: join(folder, 'nothing') }, /nothing in it/],
+    [{ path: join(folder, 'nothing') }, /no data to publish/],
     [{ pieceLengthBytes: 20_000 }, /power of two/],
     [{ path: join(folder, 'blank') }, /"blank\/ \/a": some clients reject/],
     [{ name: 'two\nlines' }, /some clients reject/],
@@ -112,5 +112,5 @@ test('a file that changes while it is read makes no torrent', async () => {
   const path = join(folder, 'changing')
   const progress = (): void => write('changing/a', 99_999)
   const done = await makeTorrent({ path, version: 'v2', hashing, progress })
-  assert(!done.ok && /was changed/.test(done.reason), JSON.stringify(done))
+  assert(!done.ok && /changed during hashing/.test(done.reason), JSON.stringify(done))
 })

@@ -71,7 +71,7 @@ async function make(making: Making): Promise<Made> {
   const { path, version } = making
   const sources = await findFiles(path, making.hidden ?? false)
   const sizeBytes = sources.files.reduce((sum, { lengthBytes }) => sum + lengthBytes, 0)
-  if (sizeBytes === 0) throw new Unfit(`${path}: there is nothing in it${leftOutText(sources.leftOut)}`)
+  if (sizeBytes === 0) throw new Unfit(`${path}: no data to publish${leftOutText(sources.leftOut)}`)
   const pieceLengthBytes = making.pieceLengthBytes ?? pieceLengthFor(sizeBytes)
   const fault = faultOfPieceLength(pieceLengthBytes, sizeBytes)
   if (fault !== null) throw new Unfit(fault)
@@ -90,7 +90,7 @@ async function make(making: Making): Promise<Made> {
   }
   const bytes = torrentOf(layout.contents, sums, words, hash)
   const read = readMetainfo(bytes, hash)
-  if (!read.ok) throw new Unfit(`no torrent can be made of ${path}: ${read.reason}`)
+  if (!read.ok) throw new Unfit(`cannot create a torrent from ${path}: ${read.reason}`)
   const { metainfo } = read
   const real = [...metainfo.files.keys()].filter((file) => !metainfo.files[file]!.padding)
   const usual = await defaultPaths(metainfo, dirname(path))
@@ -119,7 +119,7 @@ function hasChanged(folder: string, before: Source): boolean {
   return now.lengthBytes !== before.lengthBytes || now.mtimeNs !== before.mtimeNs
 }
 
-const changed = (path: string): Unfit => new Unfit(`${path} was changed while it was read: publish it again`)
+const changed = (path: string): Unfit => new Unfit(`${path} changed during hashing; publish it again`)
 
 /** `whole`: where the files that are no padding lie, below the folder that `path` is in. */
 async function hashAll(

@@ -39,7 +39,7 @@ export class Greeting<T extends Named> implements Hearer {
     const mine = infoHash === null ? null : torrents.answer(infoHash)
     this.dialled = mine?.torrent ?? null
     if (mine !== null) messenger.write(encodeHandshake(mine.handshake))
-    else if (infoHash !== null) this.end('the torrent is gone')
+    else if (infoHash !== null) this.end('the torrent was removed')
   }
 
   bytes(bytes: Buffer, from: number, to: number): void {
@@ -49,9 +49,9 @@ export class Greeting<T extends Named> implements Hearer {
     if (this.startBytes < HANDSHAKE_BYTES || this.over) return
     const said = decodeHandshake(this.start)
     const mine = said === null ? null : this.torrents.answer(said.infoHash)
-    if (said === null) this.end('another protocol')
-    else if (mine === null || (this.dialled ?? mine.torrent) !== mine.torrent) this.end('another torrent')
-    else if (Buffer.compare(said.peerId, mine.handshake.peerId) === 0) this.end('it is ourselves')
+    if (said === null) this.end('not a BitTorrent handshake')
+    else if (mine === null || (this.dialled ?? mine.torrent) !== mine.torrent) this.end('unknown info-hash')
+    else if (Buffer.compare(said.peerId, mine.handshake.peerId) === 0) this.end('connected to self')
     else {
       this.over = true
       // The upgrade of BEP 52. It is no must there, but libtorrent hangs up without it where a tracker has

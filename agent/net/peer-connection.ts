@@ -171,7 +171,7 @@ export class PeerConnection implements PeerMessages, Hearer, Sender {
     else if (plain !== undefined) this.home.hear({ kind: plain, peer: this.number })
     else if (kind === MESSAGE.cancel) this.told('cancel', first, second, third)
     else if (kind === MESSAGE.port) this.home.dhtPort(this, first)
-    else if (!this.handshake.fast) this.close('a message of the fast extension, which it did not offer')
+    else if (!this.handshake.fast) this.close('sent a Fast Extension message without negotiating it')
     else if (kind === MESSAGE.reject) this.told('reject', first, second, third)
     else if (kind === MESSAGE.haveAll) this.home.hear({ kind: 'have-all', peer: this.number })
     else if (kind === MESSAGE.haveNone) this.home.hear({ kind: 'have-none', peer: this.number })
@@ -306,7 +306,7 @@ export class PeerConnection implements PeerMessages, Hearer, Sender {
   say(): void {
     if (this.outBytes === 0 || this.gone) return
     if (this.waitingBytes > UNREAD_MOST_BYTES) {
-      this.close('does not read what it is told')
+      this.close('send buffer limit exceeded')
       return
     }
     const out = this.out!
@@ -350,7 +350,7 @@ export class PeerConnection implements PeerMessages, Hearer, Sender {
     this.quietSeconds++
     if (this.outBytes > 0) this.turns.add(this)
     if (this.silentSeconds > SILENCE_SECONDS && this.kept === null)
-      this.close(`silent for ${SILENCE_SECONDS} seconds`)
+      this.close(`no message for ${SILENCE_SECONDS} seconds`)
     else if (this.quietSeconds >= KEEP_ALIVE_SECONDS) {
       this.messenger.write(KEEP_ALIVE)
       this.quietSeconds = 0

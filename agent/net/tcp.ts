@@ -83,7 +83,7 @@ class TcpMessenger implements Messenger {
   }
 
   close(): void {
-    this.fault = 'closed here'
+    this.fault = 'closed locally'
     this.socket.destroy()
   }
 }
@@ -111,7 +111,7 @@ export function dialTcp(
   const socket = dial({ host: address, port, noDelay: true, onread: common(of) })
   const messenger = new TcpMessenger(socket, address, port, false, hears)
   of.messenger = messenger
-  const late = setTimeout(() => socket.destroy(new Error('no answer')), timeoutMs)
+  const late = setTimeout(() => socket.destroy(new Error('no response')), timeoutMs)
   socket.once('connect', () => {
     clearTimeout(late)
     opened()

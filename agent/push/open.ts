@@ -36,11 +36,11 @@ export async function openPushes(options: OpenPushes): Promise<Pushes> {
     known: text === null ? null : readPushes(String(text), path),
     save: (kept) =>
       writeWhole(path, `${JSON.stringify(kept, null, 1)}\n`).catch(({ message }: Error) => {
-        throw new Refusal('impossible', `who gets notifications cannot be written down: ${message}`)
+        throw new Refusal('impossible', `cannot save the push subscriptions: ${message}`)
       }),
     ...{ contact, from: name },
     refusal: pushRefusal(services),
-    note: (reason) => log.warn({ reason }, 'a notification could not be sent'),
+    note: (reason) => log.warn({ reason }, 'cannot send a notification'),
   })
   const news = new News()
   // Also while nobody is told: whoever allows notifications hears of what ends a moment later.
@@ -64,5 +64,5 @@ function readPushes(text: string, path: string): KeptPushes {
   } catch {
     // Said below.
   }
-  throw new UsageError(`${path} cannot be read: mend it, or delete it and allow notifications anew`)
+  throw new UsageError(`${path} cannot be read; fix it, or delete it and enable notifications again`)
 }

@@ -67,7 +67,7 @@ export class Pushes implements Pushing {
     if (others.length >= BROWSERS_MOST)
       throw new Refusal(
         'busy',
-        `${BROWSERS_MOST} browsers are told already: end it at one that is not used any more`,
+        `${BROWSERS_MOST} browsers are subscribed, which is the limit; disable notifications on one first`,
       )
     this.browsers = [...others, { ...place, device }]
     await this.key()
@@ -85,10 +85,10 @@ export class Pushes implements Pushing {
 
   async test(endpoint: string): Promise<void> {
     const browser = this.browsers.find((known) => known.endpoint === endpoint)
-    if (browser === undefined) throw new Refusal('unknown', 'this browser gets no notifications')
+    if (browser === undefined) throw new Refusal('unknown', 'this browser is not subscribed to notifications')
     const pushed = await this.send(browser, { kind: 'test' })
     if (pushed.kind === 'gone')
-      throw new Refusal('impossible', 'the push service does not know this browser any more')
+      throw new Refusal('impossible', 'the push subscription of this browser has expired')
     if (pushed.kind !== 'sent') throw new Refusal('impossible', pushed.reason)
   }
 

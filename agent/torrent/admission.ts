@@ -42,7 +42,7 @@ export function connected(t: Torrent, greeting: Greeting, effects: Effects): voi
 function refusal(t: Torrent, peer: Peer, effects: Effects): string | null {
   if (peer.peerId === t.peerId) {
     t.candidates.forget(peer.address, peer.port)
-    return 'is this agent itself'
+    return 'connected to self'
   }
   if (peer.rank === 'banned' || t.candidates.isBanned(peer.address)) return 'is banned'
   const [twin, another] = twinsOf(t, peer)
@@ -51,12 +51,12 @@ function refusal(t: Torrent, peer: Peer, effects: Effects): string | null {
     if (t.peerId < peer.peerId && another === undefined) peer.twin = twin.number
     else if (!replaces(t, peer, twin)) {
       if (!peer.incoming) listensAt(t, twin, peer.port)
-      return 'is connected already'
-    } else expel(t, twin, 'is connected twice', effects)
+      return 'already connected'
+    } else expel(t, twin, 'duplicate connection', effects)
   } else if (t.peers.size >= t.settings.connectionsMost) {
     const idle = idlest(t) ?? crowded(t, peer)
-    if (idle !== null) expel(t, idle, 'gives its place to another', effects)
-    else if (peer.rank !== 'pinned') return 'there are enough connections'
+    if (idle !== null) expel(t, idle, 'evicted for a new peer', effects)
+    else if (peer.rank !== 'pinned') return 'connection limit reached'
   }
   return null
 }
@@ -82,7 +82,7 @@ export function settleTwins(t: Torrent, effects: Effects): void {
     if (peer.twin === 0 || t.nowMs - peer.connectedMs < TWIN_MS) continue
     const twin = t.peers.get(peer.twin)
     peer.twin = 0
-    if (twin !== undefined) expel(t, replaces(t, peer, twin) ? twin : peer, 'is connected twice', effects)
+    if (twin !== undefined) expel(t, replaces(t, peer, twin) ? twin : peer, 'duplicate connection', effects)
   }
 }
 
@@ -166,7 +166,7 @@ export function dial(t: Torrent, effects: Effects): void {
 export function dropUseless(t: Torrent, peer: Peer, effects: Effects): void {
   if (!t.complete || peer.rank === 'pinned') return
   const full = peer.pieces === t.contents.piecesCount
-  if (full || (peer.uploadOnly && !peer.interested)) expel(t, peer, 'neither of us wants anything', effects)
+  if (full || (peer.uploadOnly && !peer.interested)) expel(t, peer, 'neither side is interested', effects)
 }
 
 /** The user's word on an address. */

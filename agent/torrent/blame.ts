@@ -54,7 +54,7 @@ export function accuse(t: Torrent, begun: Begun, sums: Uint8Array | null, effect
   const senders = new Set(begun.from.subarray(0, begun.blocks))
   const peers = [...senders].map((number) => t.peers.get(number)).filter((peer) => peer !== undefined)
   if (senders.size === 1) {
-    for (const peer of peers) punish(t, peer, begun.piece, 'sent a piece that is wrong', effects)
+    for (const peer of peers) punish(t, peer, begun.piece, 'sent a corrupt piece', effects)
     return
   }
   for (const peer of peers) peer.parole = true
@@ -93,7 +93,7 @@ export function convict(t: Torrent, piece: number, sums: Uint8Array, effects: Ef
   t.cases = t.cases.filter((one) => one.piece !== piece)
   for (const [number, address] of guilty) {
     const peer = t.peers.get(number)
-    if (peer !== undefined) punish(t, peer, piece, 'sent a block that is wrong', effects)
+    if (peer !== undefined) punish(t, peer, piece, 'sent a corrupt block', effects)
     else if (address !== '') t.candidates.ban(address)
   }
 }
@@ -112,12 +112,12 @@ function sameSum(a: Uint8Array, b: Uint8Array, block: number): boolean {
 export function unasked(t: Torrent, peer: Peer, bytes: number, effects: Effects): void {
   t.wastedBytes += bytes
   if (peer.late > 0) peer.late--
-  else if (++peer.unasked > UNASKED_MOST) ban(t, peer, 'sends what nobody asked for', effects)
+  else if (++peer.unasked > UNASKED_MOST) ban(t, peer, 'sent unrequested blocks', effects)
 }
 
 /** The peer has cost us something; a message that changes nothing is 1. */
 export function bother(t: Torrent, peer: Peer, cost: number, effects: Effects): void {
   peer.nuisance += cost
   if (peer.nuisance > NUISANCE_MOST && peer.nuisance - cost <= NUISANCE_MOST)
-    ban(t, peer, 'floods us with messages', effects)
+    ban(t, peer, 'sent too many messages', effects)
 }

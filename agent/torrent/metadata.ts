@@ -101,7 +101,7 @@ function meet(m: Metadata, greeting: Greeting, effects: MetadataEffects): void {
   if (isSelf || m.candidates.isBanned(address) || m.peers.size >= CONNECTIONS_MOST) {
     if (isSelf) m.candidates.forget(address, port)
     else if (!incoming) m.candidates.unreachable(address, port, m.nowMs)
-    effects.disconnect(peer, isSelf ? 'is this agent itself' : 'there is no place for it')
+    effects.disconnect(peer, isSelf ? 'connected to self' : 'connection limit reached')
     return
   }
   if (!incoming) m.candidates.connected(address, port, peer)
@@ -246,7 +246,7 @@ function judge(m: Metadata, peer: Early, parts: readonly Uint8Array[], effects: 
 function ban(m: Metadata, peer: Early, effects: MetadataEffects): void {
   m.peers.delete(peer.greeting.peer)
   m.candidates.ban(peer.greeting.address)
-  effects.disconnect(peer.greeting.peer, 'sent a wrong info dictionary')
+  effects.disconnect(peer.greeting.peer, 'sent invalid metadata')
 }
 
 /** It has none now, or does not answer. */

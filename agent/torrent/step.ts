@@ -179,10 +179,10 @@ function hear(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void 
       unasked(t, peer, event.bytes, effects)
       break
     case 'bad-hashes':
-      ban(t, peer, 'sent hashes that prove nothing', effects)
+      ban(t, peer, 'sent hashes with an invalid proof', effects)
       break
     case 'bad-block':
-      ban(t, peer, 'sent a block that is wrong', effects)
+      ban(t, peer, 'sent a corrupt block', effects)
       break
     case 'suggest':
     case 'allowed-fast':
@@ -244,7 +244,7 @@ function hasAtFirst(t: Torrent, peer: Peer, event: First, effects: Effects): voi
   }
   peer.said = true
   if (event.kind === 'bitfield' && !learnBits(t, peer, event.bits)) {
-    ban(t, peer, 'sent a wrong bitfield', effects)
+    ban(t, peer, 'sent an invalid bitfield', effects)
     return
   }
   if (event.kind === 'have-all') learnAll(t, peer)
@@ -252,7 +252,7 @@ function hasAtFirst(t: Torrent, peer: Peer, event: First, effects: Effects): voi
 }
 
 function has(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
-  if (piece >= t.contents.piecesCount) ban(t, peer, 'has a piece that is not in the torrent', effects)
+  if (piece >= t.contents.piecesCount) ban(t, peer, 'announced a piece index out of range', effects)
   else if (learn(t, peer, piece)) learnt(t, peer, effects)
   else bother(t, peer, 1, effects)
 }

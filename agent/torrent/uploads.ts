@@ -27,7 +27,7 @@ export function request(
     length > REQUEST_MOST_BYTES ||
     begin + length > t.lengthOf(piece)
   )
-    ban(t, peer, 'asks for what is not in the torrent', effects)
+    ban(t, peer, 'requested a block out of range', effects)
   else if (
     (peer.choked && !peer.gifts?.includes(piece)) ||
     peer.serving >= SERVING_MOST ||

@@ -178,7 +178,7 @@ export class Reader {
     if (next !== null && !body.partial)
       throw tooShort(body.position, this.o.contents.files[body.file]!.lengthBytes)
     if (body.deliveredBytes < MIN_PROGRESS_BYTES)
-      throw new ServerError(`${this.host} ends its response too soon`)
+      throw new ServerError(`${this.host} sent a truncated response`)
     this.drop()
     return false
   }
@@ -187,7 +187,8 @@ export class Reader {
   private async finish(body: Body): Promise<void> {
     const next =
       body.buffered.length > 0 ? { done: false } : await this.inTime(body.chunks.next()).catch(() => null)
-    if (next?.done === false && body.partial) throw new ServerError(`${this.host} sends more than its range`)
+    if (next?.done === false && body.partial)
+      throw new ServerError(`${this.host} sent more than the requested range`)
     if (body.deliveredBytes >= this.rangeBytes)
       this.rangeBytes = Math.min(MAX_RANGE_BYTES, 4 * this.rangeBytes)
     this.drop()
@@ -226,7 +227,7 @@ function rangeOf(
 ): Pick<Body, 'position' | 'end'> | Error {
   const { statusCode = 0, headers } = response
   if (SERVER_STATUSES.includes(statusCode))
-    return new ServerError(`${host} answers ${statusCode}`, retryAfter(response))
+    return new ServerError(`${host} responded with HTTP status ${statusCode}`, retryAfter(response))
   if (statusCode === 200) {
     const length = Number(headers['content-length'] ?? size)
     return length <= from ? tooShort(length, size) : { position: 0, end: Math.min(length, size) }

@@ -139,7 +139,7 @@ test('a server that goes on after its range is not heard any further', async (t)
   const { run } = await download(t, [url])
   const seeds = run.webSeeds!
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
-  assert.equal(seeds.view[0]!.problem, '127.0.0.1 sends more than its range')
+  assert.equal(seeds.view[0]!.problem, '127.0.0.1 sent more than the requested range')
 })
 
 test('a torrent cannot make us ask this machine', async (t) => {
@@ -147,7 +147,7 @@ test('a torrent cannot make us ask this machine', async (t) => {
   const { run } = await download(t, [url], [])
   const seeds = run.webSeeds!
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
-  assert.match(seeds.view[0]!.problem!, /is a loopback address, which only the user may name/)
+  assert.match(seeds.view[0]!.problem!, /is a loopback address; allow it with --tracker/)
 })
 
 /** Waits until the torrent has `count` pieces and no request is outstanding. */

@@ -24,7 +24,7 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
     { env: bareEnvironment({ SKEP_AGENT: 'on' }) },
   )
   await said(/The peer agent runs, too/)
-  assert.match(text(), /port 5550 is taken by another program: a free one is used instead/)
+  assert.match(text(), /port 5550 is already in use; using a free port instead/)
   const { control } = await line(/^ready$/)
   const port = Number(String(control).split(':')[1])
   assert.notEqual(port, 5550)

@@ -186,7 +186,7 @@ const ownKey = ({ SKEP_AGENT_CLIENT_KEY_FILE: path }: NodeJS.ProcessEnv): NodeJS
 function agentWelcome({ control, listenPort, downloadDir, invitation }: AgentReady, dataDir: string): string {
   const where = dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', agentFolder(dataDir)]
   const words = (what: string): string => `${skepCommand()} ${shellWords(['agent', what, ...where])}`
-  const page = process.stdout.isTTY ? invitation : `  The page     ${words('pair')} prints its address`
+  const page = process.stdout.isTTY ? invitation : `  Web UI       ${words('pair')} prints its address`
   return `
   The peer agent runs, too: its control port is ${control}, its port for peers ${listenPort}.
 

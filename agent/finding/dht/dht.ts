@@ -252,14 +252,15 @@ async function bind({
       } catch (error) {
         socket.close()
         refused = error
-        if (port !== 0 || !isTaken(error)) warn(`no DHT over IPv${family}: ${(error as Error).message}`)
+        if (port !== 0 || !isTaken(error))
+          warn(`cannot start the DHT on IPv${family}: ${(error as Error).message}`)
       }
     }
     const again = port === 0 && isTaken(refused)
     if (sockets.length > 0 && !again) return { sockets, port: bound }
     for (const { socket } of sockets) socket.close()
   }
-  throw new Error(`no DHT on port ${port}: ${(refused as Error).message}`, { cause: refused })
+  throw new Error(`cannot start the DHT on port ${port}: ${(refused as Error).message}`, { cause: refused })
 }
 
 const isTaken = (error: unknown): boolean =>

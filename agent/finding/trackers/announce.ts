@@ -69,7 +69,7 @@ export const isUdp = (url: string): boolean => /^udp:/i.test(url)
 
 /** Why a URL is none that can be announced to; null: it is. */
 export function refusalOf(url: string): string | null {
-  if (/^wss?:/i.test(url)) return 'a tracker for browsers (WebTorrent): this agent has no WebRTC'
+  if (/^wss?:/i.test(url)) return 'WebTorrent trackers are not supported: the agent has no WebRTC'
   if (!/^(udp|https?):\/\//i.test(url))
     return 'the tracker URL does not start with udp://, http:// or https://'
   return placeOf(url) === null ? 'the tracker URL has no valid host and port' : null
@@ -92,7 +92,7 @@ export async function announce(ways: Ways, asked: Announce): Promise<Reply> {
   const signer = signerFor(ways, asked.url, asked.private)
   let reply: Reply = {
     kind: 'refused',
-    reason: `${place.host} says by DNS that it runs no such tracker`,
+    reason: `${place.host} runs no such tracker, according to its DNS record (BEP 34)`,
     retrySeconds: NONE_SECONDS,
   }
   for (const url of urls) {
@@ -109,7 +109,7 @@ async function announceAt(ways: Ways, what: What): Promise<Reply> {
   const resolved = await ways.reach.resolve(place)
   if (!resolved.ok) return { kind: 'silent', reason: resolved.reason }
   const { addresses } = resolved
-  if (what.signal.aborted) return { kind: 'silent', reason: 'taken back' }
+  if (what.signal.aborted) return { kind: 'silent', reason: 'canceled' }
   // By HTTP many trackers that have nothing in common share the address of one front end.
   if (isUdp(what.url)) for (const address of addresses) ways.hosts.join(place.host, address)
   const families = ([4, 6] as const).filter((one) => addresses.some((a) => a.includes(':') === (one === 6)))
@@ -168,7 +168,7 @@ function announceUdp(ways: Ways, what: What, lane: Lane): Promise<Reply> {
       else if (outcome.kind !== 'answered' || outcome.answer.kind !== 'announce')
         resolve({
           kind: 'silent',
-          reason: outcome.kind === 'unreachable' ? 'there is no way to it' : 'no answer',
+          reason: outcome.kind === 'unreachable' ? 'the host is unreachable' : 'no response',
         })
       else {
         const { intervalSeconds, seeders, leechers, peers } = outcome.answer
@@ -182,7 +182,7 @@ function announceUdp(ways: Ways, what: What, lane: Lane): Promise<Reply> {
   })
   const end = (): void => {
     takeBack()
-    resolve({ kind: 'silent', reason: 'taken back' })
+    resolve({ kind: 'silent', reason: 'canceled' })
   }
   what.signal.addEventListener('abort', end, { once: true })
   return promise

@@ -159,7 +159,10 @@ test('a host says by DNS where its tracker runs, or that it runs none (BEP 34)',
   const refused = Promise.withResolvers<void>()
   const none = trackers.add(torrent([[urls[1]!]], { onState: refused.resolve }))
   await refused.promise
-  assert.match(none.view()[0]!.message, /^web.example says by DNS that it runs no such tracker$/)
+  assert.match(
+    none.view()[0]!.message,
+    /^web.example runs no such tracker, according to its DNS record \(BEP 34\)$/,
+  )
 })
 
 test('the swarm of a torrent that rests is asked about, at the next tracker where one refuses', async () => {

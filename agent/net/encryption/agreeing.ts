@@ -64,7 +64,7 @@ abstract class Agreeing implements Hearer {
   private hearKey(): boolean {
     if (this.here.length < PUBLIC_KEY_BYTES) return false
     const secret = this.keys.secretWith(this.take(PUBLIC_KEY_BYTES))
-    if (secret === null) return this.fail('no key of message stream encryption')
+    if (secret === null) return this.fail('invalid MSE public key')
     this.secret = secret
     this.keyHeard()
     return true
@@ -80,7 +80,7 @@ abstract class Agreeing implements Hearer {
   protected find(mark: Uint8Array): boolean {
     const at = this.here.indexOf(mark)
     if (at > FILLING_MOST_BYTES || (at < 0 && this.here.length > FILLING_MOST_BYTES + mark.length))
-      return this.fail('it speaks no message stream encryption')
+      return this.fail('the peer does not support MSE')
     if (at >= 0) this.take(at + mark.length)
     return at >= 0
   }
@@ -160,7 +160,7 @@ export class Proposing extends Agreeing {
     const said = this.decrypt(dialled, 6)
     const [way, fillingBytes] = [said.readUInt32BE(0), said.readUInt16BE(4)]
     if ((way !== PLAIN && way !== ENCRYPTED) || (way & this.ways) === 0 || fillingBytes > FILLING_MOST_BYTES)
-      return this.fail('it chose a way that was not offered')
+      return this.fail('the peer selected an MSE method that was not offered')
     this.next = () => {
       if (this.here.length < fillingBytes) return false
       this.decrypt(dialled, fillingBytes)
@@ -200,15 +200,15 @@ export class Accepting extends Agreeing {
   private hearTorrent(): boolean {
     if (this.here.length < HASH_BYTES + CHECK_BYTES + 6) return false
     const infoHash = this.torrentNamed(veil(this.take(HASH_BYTES), this.secret))
-    if (infoHash === null) return this.fail('another torrent')
+    if (infoHash === null) return this.fail('unknown info-hash')
     const { dialler, dialled } = streamsOf(this.secret, infoHash)
     const said = this.decrypt(dialler, CHECK_BYTES + 6)
     const ways = said.readUInt32BE(CHECK_BYTES)
     const fillingBytes = said.readUInt16BE(CHECK_BYTES + 4)
     const way = (ways & PLAIN) !== 0 && !this.always ? PLAIN : ways & ENCRYPTED
     if (said.subarray(0, CHECK_BYTES).some((byte) => byte !== 0) || fillingBytes > FILLING_MOST_BYTES)
-      return this.fail('wrong message stream encryption')
-    if (way === 0) return this.fail('it offers no way to go on that is taken here')
+      return this.fail('invalid MSE handshake')
+    if (way === 0) return this.fail('the peer offers no acceptable MSE method')
     this.next = () => {
       if (this.here.length < fillingBytes + 2) return false
       const firstBytes = this.decrypt(dialler, fillingBytes + 2).readUInt16BE(fillingBytes)
