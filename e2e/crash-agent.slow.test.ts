@@ -14,3 +14,23 @@ test('an agent killed three times in a download ends with equal bytes, next to n
   assert.equal(status, 0, stdout)
   assert.match(stdout, /^[123] kills in 30 MB: equal bytes/m)
 })
+
+test('random commands, file changes and kills never change or lose a byte of the user', () => {
+  const { status, stdout } = spawnSync(
+    process.execPath,
+    [join(import.meta.dirname, 'crash-agent.ts'), '--model', '100', '--seed', '1'],
+    { encoding: 'utf8' },
+  )
+  assert.equal(status, 0, stdout)
+  // An agent that rejects every command would lose nothing either.
+  for (const what of [
+    'add',
+    'finish',
+    'publish',
+    'move',
+    'rename',
+    'remove --data',
+    'checked that no download remains',
+  ])
+    assert.match(stdout, new RegExp(`^ +\\d{2,}  ${what}$`, 'm'))
+})

@@ -8,19 +8,22 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Remote } from '@skep/load/agent/remote.ts'
 import { Random } from '@skep/testing/random.ts'
+import { runModel } from './ownership/run.ts'
 import { freePorts, logTail, type Program, startProgram, until } from './processes.ts'
 import { Tap } from './tap.ts'
 import { makeContent, sha256Of, writeTorrent } from './torrent.ts'
 import { environment } from './tracker-process.ts'
 
-const HELP = `npm run crash:agent -- [--rounds 100] [--megabytes 512] [--seed N] [--folder PATH]
+const HELP = `npm run crash:agent -- [--rounds 100] [--megabytes 512] [--seed N] [--folder PATH] [--model N]
 
   --rounds N     kill -9 at a random moment of the download, so many times
   --megabytes N  size of what is downloaded
   --seed N       the bytes and the moments follow from it (the speed of a machine does not)
   --folder PATH  where the agents' folders are made: a real disk
+  --model N      run the file ownership test instead: N random sequences of commands, file changes
+                 and kill -9, in which no byte that the agent did not download may be changed or lost
 
-Exit codes: 0 equal bytes, next to nothing fetched twice; 1 not so; 64 usage.`
+Exit codes: 0 equal bytes, next to nothing fetched twice (--model: no sequence failed); 1 not so; 64 usage.`
 
 const HOST = '127.0.0.1'
 /** Of what is downloaded, beside what was on its way when the process died. */
@@ -40,6 +43,8 @@ type Settings = {
   readonly bytes: number
   readonly seed: number
   readonly folder: string
+  /** Sequences of the file ownership test; null: run the download test. */
+  readonly model: number | null
 }
 
 type Agent = { readonly program: Program; readonly remote: Remote }
@@ -145,6 +150,7 @@ function read(): Settings | number {
         megabytes: { type: 'string', default: '512' },
         seed: { type: 'string', default: String(Date.now() % 1_000_000) },
         folder: { type: 'string', default: tmpdir() },
+        model: { type: 'string' },
         help: { type: 'boolean' },
       },
     })
@@ -152,13 +158,14 @@ function read(): Settings | number {
       process.stdout.write(`${HELP}\n`)
       return 0
     }
-    const whole = (name: 'rounds' | 'megabytes' | 'seed'): number => {
+    const whole = (name: 'rounds' | 'megabytes' | 'seed' | 'model'): number => {
       const value = Number(values[name])
       if (Number.isInteger(value) && value > 0 && value <= 1_000_000) return value
       throw new Error(`--${name}: a whole number above 0`)
     }
     const { folder } = values
-    return { rounds: whole('rounds'), bytes: whole('megabytes') * 1e6, seed: whole('seed'), folder }
+    const model = values.model === undefined ? null : whole('model')
+    return { rounds: whole('rounds'), bytes: whole('megabytes') * 1e6, seed: whole('seed'), folder, model }
   } catch (error) {
     process.stderr.write(`${(error as Error).message}\n${HELP}\n`)
     return 64
@@ -168,7 +175,8 @@ function read(): Settings | number {
 async function main(): Promise<number> {
   const settings = read()
   if (typeof settings === 'number') return settings
-  const { bytes, rounds, seed } = settings
+  const { bytes, rounds, seed, model } = settings
+  if (model !== null) return runModel(model, seed, settings.folder)
   const folder = mkdtempSync(join(settings.folder, 'skep-crash-agent-'))
   try {
     const { kills, twiceBytes, lostBytes, restartMs } = await run(settings, folder)

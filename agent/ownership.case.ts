@@ -1,0 +1,249 @@
+// The fixture of the file ownership tests: an in-process agent, a seeder, and a directory with user files.
+// Tests see the agent only through its control protocol and the file system.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import * as fs from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join, relative, resolve } from 'node:path'
+import type { TestContext } from 'node:test'
+import { crc32 } from 'node:zlib'
+import { encode } from '@skep/wire/bencode.ts'
+import type { Removed, TorrentRow } from '@skep/wire/control.ts'
+import type { Ask, Link } from './client/link.ts'
+import { watch } from './client/watching.ts'
+import type { AgentConfig } from './options.ts'
+import { PIECE_BYTES, Seeder, type TestTorrent, testTorrent } from './seeder.case.ts'
+import { agent } from './whole.case.ts'
+
+/** The tests mostly wait for state updates, so they run concurrently. */
+export const CONCURRENT = { concurrency: 12 }
+const WAIT_MS = 120_000
+const SHM = '/dev/shm'
+
+export const TWO_FILE_SYSTEMS = {
+  skip: !(fs.existsSync(SHM) && fs.statSync(SHM).dev !== fs.statSync(tmpdir()).dev) && 'needs /dev/shm',
+}
+
+/** Returns a single-file torrent of three pieces with random content. */
+export const film = (name = 'film.mkv'): TestTorrent => testTorrent(name, randomBytes(40_000))
+
+/** Returns a multi-file torrent with random content, whose files share pieces. */
+export const album = (): TestTorrent =>
+  testTorrent('album', { 'one.flac': randomBytes(40_000), 'cd2/two.flac': randomBytes(50_000) })
+
+/** Returns a torrent with the same files and another info-hash. */
+export function crossSeed({ name, files, data }: TestTorrent): TestTorrent {
+  const entries = files.map((file) => [file.path.slice(name.length + 1), file.data])
+  return testTorrent(name, files[0]!.path === name ? data : Object.fromEntries(entries), 'other tracker')
+}
+
+/** Returns a torrent's files by path, optionally below a directory. */
+export const filesOf = ({ files }: TestTorrent, directory = ''): Record<string, Buffer> =>
+  Object.fromEntries(files.map(({ path, data }) => [join(directory, path), data]))
+
+/** Returns a copy of `data` with 12 other bytes at `offset`. */
+export const edited = (data: Buffer, offset = 100): Buffer =>
+  Buffer.from(data).fill('user edit 12', offset, offset + 12)
+
+type Ref = { readonly infoHash: string }
+type Options<C> = Partial<Omit<Extract<Ask, { command: C }>, 'command'>>
+
+/** Relative paths are relative to the download directory. */
+export class Fixture {
+  readonly home = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'skep-ownership-')))
+  /** A directory that the agent may not use. */
+  readonly outside = join(this.home, 'outside')
+  /** An allowed directory, on another file system if there is one. */
+  readonly shared = fs.mkdtempSync(join(TWO_FILE_SYSTEMS.skip ? this.home : SHM, 'skep-ownership-'))
+  readonly downloads = join(this.home, 'files')
+  seeder!: Seeder
+  link!: Link
+  stop = async (): Promise<void> => {}
+
+  /** Creates the directories and the seeder. The agent is not started. */
+  static async create(t: TestContext): Promise<Fixture> {
+    const f = new Fixture()
+    for (const path of [f.downloads, f.outside]) fs.mkdirSync(path)
+    f.seeder = await Seeder.open()
+    t.after(async () => {
+      await f.stop()
+      f.seeder.close()
+      for (const path of [f.shared, f.home]) fs.rmSync(path, { recursive: true })
+    })
+    return f
+  }
+
+  /** Writes the user's files and starts the agent. */
+  static async start(t: TestContext, files: Record<string, Buffer> = {}): Promise<Fixture> {
+    const f = await Fixture.create(t)
+    f.write(files)
+    await f.restart()
+    return f
+  }
+
+  async restart(config: Partial<AgentConfig> = {}): Promise<void> {
+    await this.stop()
+    const { link, stop } = await agent(this.home, { shareDirs: [this.shared], ...config })
+    this.link = link
+    this.stop = stop
+  }
+
+  path(path: string): string {
+    return resolve(this.downloads, path)
+  }
+
+  /** Creates files, or overwrites them in place. */
+  write(files: Record<string, Buffer>): void {
+    for (const [path, data] of Object.entries(files)) {
+      fs.mkdirSync(dirname(this.path(path)), { recursive: true })
+      fs.writeFileSync(this.path(path), data, { flag: fs.existsSync(this.path(path)) ? 'r+' : 'wx' })
+    }
+  }
+
+  symlink(target: string, path: string): void {
+    fs.mkdirSync(dirname(this.path(path)), { recursive: true })
+    fs.symlinkSync(this.path(target), this.path(path))
+  }
+
+  /** Asserts that the regular files below `directory` are exactly these. Symlinks are not followed. */
+  assertFiles(expected: Record<string, Buffer>, directory = '.'): void {
+    const root = this.path(directory)
+    const list = (path: string): string[] =>
+      fs.readdirSync(path, { withFileTypes: true }).flatMap((entry) => {
+        const child = join(path, entry.name)
+        return entry.isDirectory() ? list(child) : entry.isFile() ? [relative(root, child)] : []
+      })
+    const [found, wanted] = [list(root).sort(), Object.keys(expected).sort()]
+    assert.deepEqual(found, wanted, `found files [${found}], expected [${wanted}]`)
+    for (const [path, data] of Object.entries(expected)) this.assertFile(join(root, path), data)
+  }
+
+  assertFile(path: string, data: Buffer): void {
+    const found = fs.readFileSync(this.path(path))
+    assert.ok(
+      found.equals(data),
+      `${path} has other content (${found.length} bytes, expected ${data.length})`,
+    )
+  }
+
+  /** Asserts that the torrent's data is where the agent reports it. Returns the paths below its folder. */
+  async assertComplete(torrent: TestTorrent): Promise<string[]> {
+    const { folder } = await this.until(torrent, 'seeding')
+    const { files } = await this.link.ask({ command: 'show', torrent: torrent.infoHash, parts: ['files'] })
+    const paths = files!.map(({ savedAs }, i) => savedAs ?? torrent.files[i]!.path)
+    for (const [i, path] of paths.entries()) this.assertFile(join(folder, path), torrent.files[i]!.data)
+    return paths
+  }
+
+  /** Waits for a state or a condition. The error shows the last state seen. */
+  async until(
+    { infoHash }: Ref,
+    wanted: TorrentRow['state'] | ((row: TorrentRow) => boolean),
+  ): Promise<TorrentRow> {
+    const reached = typeof wanted === 'string' ? (row: TorrentRow) => row.state === wanted : wanted
+    let row = (await this.link.ask({ command: 'list' })).torrents.find((one) => one.infoHash === infoHash)
+    if (row === undefined || !reached(row))
+      await watch(this.link, AbortSignal.timeout(WAIT_MS), ({ torrents }) => {
+        row = torrents.find((one) => one.infoHash === infoHash)
+        return row !== undefined && reached(row)
+      })
+    assert.ok(row && reached(row), `expected ${wanted}, but the torrent is ${row?.state} (${row?.problem})`)
+    return row
+  }
+
+  /** Waits until the torrent has finished checking its files. */
+  checked(torrent: Ref): Promise<TorrentRow> {
+    return this.until(torrent, ({ state }) => state !== 'checking')
+  }
+
+  async add(torrent: TestTorrent, options: Options<'add'> = {}): Promise<TorrentRow> {
+    const source = { kind: 'torrent', torrent: torrent.bytes.toString('base64') } as const
+    await this.link.ask({ command: 'add', source, ...options })
+    return this.checked(torrent)
+  }
+
+  /** Connects the seeder and waits until the torrent has its first `pieces` pieces, by default all. */
+  async fetch(torrent: TestTorrent, pieces = Number.POSITIVE_INFINITY): Promise<void> {
+    const size = torrent.data.length
+    const missingBytes = (Math.ceil(size / PIECE_BYTES) - pieces) * PIECE_BYTES
+    this.seeder.offer(torrent, pieces)
+    await this.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers: [this.seeder.address] })
+    await this.until(
+      torrent,
+      missingBytes <= 0 ? 'seeding' : (row) => (1 - row.progress) * size < missingBytes + 1,
+    )
+  }
+
+  async download(torrent: TestTorrent, options: Options<'add'> = {}): Promise<void> {
+    await this.add(torrent, options)
+    await this.fetch(torrent)
+  }
+
+  async publish(path: string): Promise<Ref> {
+    const options = { version: 'v1', pieceLengthBytes: PIECE_BYTES } as const
+    const published = await this.link.ask({ command: 'publish', path: this.path(path), ...options })
+    return this.until(published, 'seeding')
+  }
+
+  async run(command: 'pause' | 'resume' | 'verify', torrent: Ref): Promise<TorrentRow> {
+    await this.link.ask({ command, torrents: [torrent.infoHash] })
+    return this.checked(torrent)
+  }
+
+  async move({ infoHash }: Ref, folder: string): Promise<void> {
+    await this.link.ask({ command: 'move', torrent: infoHash, folder: this.path(folder) })
+  }
+
+  async rename({ infoHash }: Ref, file: number, name: string): Promise<void> {
+    await this.link.ask({ command: 'rename', torrent: infoHash, file, name })
+  }
+
+  /** Runs `remove --data`. */
+  removeData({ infoHash }: Ref, options: Options<'remove'> = {}): Promise<Removed> {
+    return this.link.ask({ command: 'remove', torrents: [infoHash], data: true, ...options })
+  }
+
+  /**
+   * Writes a torrent's state as version 0.4.0 did, for files that are already at `paths`. The format is
+   * spelled out here so that it does not follow the agent's code.
+   */
+  writeOldState(
+    torrent: TestTorrent,
+    { paths = torrent.files.map(({ path }) => path), pieces = Number.POSITIVE_INFINITY, fields = {} } = {},
+  ): void {
+    const { infoHash, name, data } = torrent
+    const base = join(this.home, 'data/torrents', infoHash)
+    const have = Buffer.alloc(Math.ceil(data.length / PIECE_BYTES / 8))
+    for (let i = 0; i < Math.min(pieces, data.length / PIECE_BYTES); i++) have[i >> 3]! |= 0x80 >> (i & 7)
+    const marks = Buffer.alloc((paths.length + 1) * 32)
+    for (const [i, path] of paths.entries()) {
+      const stats = fs.statSync(this.path(path), { bigint: true })
+      for (const [j, word] of [stats.size, stats.mtimeNs, stats.ctimeNs, stats.ino].entries())
+        marks.writeBigUInt64BE(word, i * 32 + j * 8)
+    }
+    const empty = { partial: [], aside: [], names: [], unproven: [], extra: 'null' }
+    const body = encode({ ...empty, torrent: Buffer.from(infoHash, 'hex'), have, marks })
+    const head = Buffer.from('skepres1....')
+    head.writeUInt32BE(crc32(body), 8)
+    const downloadedBytes = Math.min(data.length, pieces * PIECE_BYTES)
+    const completedAt = downloadedBytes === data.length ? 2 : null
+    const record = { infoHash, name, folder: this.downloads, addedAt: 1, completedAt, downloadedBytes }
+    this.write({
+      [`${base}.torrent`]: torrent.bytes,
+      [`${base}.resume`]: Buffer.concat([head, body]),
+      [`${base}.json`]: Buffer.from(JSON.stringify({ ...record, ...fields })),
+    })
+  }
+}
+
+/** Asserts that `remove --data` reported exactly these files as kept: reasons by the end of the path. */
+export function assertKept(removed: Removed, expected: Record<string, string>): void {
+  assert.ok(removed, 'remove did not report which files it kept')
+  const shorten = (path: string): string => Object.keys(expected).find((end) => path.endsWith(end)) ?? path
+  assert.deepEqual(
+    Object.fromEntries(removed.kept.map(({ path, reason }) => [shorten(path), reason])),
+    expected,
+  )
+  assert.equal(removed.keptCount, removed.kept.length)
+}

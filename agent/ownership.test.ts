@@ -1,0 +1,731 @@
+// File ownership: the agent never changes or deletes bytes that it did not download.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import * as fs from 'node:fs'
+import { join } from 'node:path'
+import { describe, test } from 'node:test'
+import {
+  album,
+  assertKept,
+  CONCURRENT,
+  crossSeed,
+  edited,
+  Fixture,
+  filesOf,
+  film,
+  TWO_FILE_SYSTEMS,
+} from './ownership.case.ts'
+import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+
+const USER = randomBytes(100_000)
+const ignore = (): void => {}
+
+/** Ways in which a user changes a file. Each returns the new content. */
+const CHANGES: Record<string, (path: string, data: Buffer) => Buffer> = {
+  'edited in place'(path, data) {
+    fs.writeFileSync(path, edited(data), { flag: 'r+' })
+    return edited(data)
+  },
+  'edited with its mtime restored'(path, data) {
+    const { atimeMs, mtimeMs } = fs.statSync(path)
+    fs.writeFileSync(path, edited(data), { flag: 'r+' })
+    fs.utimesSync(path, atimeMs / 1000, mtimeMs / 1000)
+    return edited(data)
+  },
+  'appended to'(path, data) {
+    fs.appendFileSync(path, 'tag')
+    return Buffer.concat([data, Buffer.from('tag')])
+  },
+  'replaced by a rename'(path, data) {
+    fs.writeFileSync(`${path}.new`, edited(data))
+    fs.renameSync(`${path}.new`, path)
+    return edited(data)
+  },
+  // On ext4 the new file usually gets the inode number of the deleted one.
+  'deleted and created again'(path, data) {
+    fs.rmSync(path)
+    fs.writeFileSync(path, USER.subarray(0, data.length))
+    return USER.subarray(0, data.length)
+  },
+}
+
+describe('add', CONCURRENT, () => {
+  test('a torrent with the name and size of another gets a numbered name', async (t) => {
+    const [f, first, second] = [await Fixture.start(t), film(), film()]
+    await f.download(first)
+    await f.download(second)
+    f.assertFiles({ 'film.mkv': first.data, 'film (2).mkv': second.data })
+    assert.deepEqual(await f.assertComplete(second), ['film (2).mkv'])
+  })
+
+  test('two such torrents get different names before either has data', async (t) => {
+    const [f, first, second] = [await Fixture.start(t), film(), film()]
+    f.symlink('.', 'alias')
+    await f.add(first)
+    await f.add(second, { folder: f.path('alias') })
+    await f.restart()
+    for (const torrent of [second, first]) await f.fetch(torrent)
+    for (const torrent of [second, first]) await f.assertComplete(torrent)
+  })
+
+  test('a torrent added inside the directory of another does not overwrite its file', async (t) => {
+    const [f, outer, inner] = [await Fixture.start(t), album(), film('one.flac')]
+    await f.add(outer)
+    await f.download(inner, { folder: f.path('album') })
+    await f.fetch(outer)
+    for (const torrent of [outer, inner]) await f.assertComplete(torrent)
+  })
+
+  for (const size of [100_000, 40_000, 10])
+    test(`an unrelated file of ${size} bytes with the name of a 40000-byte torrent stays`, async (t) => {
+      const user = { 'film.mkv': USER.subarray(0, size) }
+      const [f, torrent] = [await Fixture.start(t, user), film()]
+      await f.download(torrent)
+      f.assertFiles({ ...user, 'film (2).mkv': torrent.data })
+      await f.removeData(torrent)
+      f.assertFiles(user)
+    })
+
+  test('a numbered name that is taken is skipped', async (t) => {
+    const user = { 'film.mkv': USER, 'film (2).mkv': USER }
+    const [f, torrent] = [await Fixture.start(t, user), film()]
+    await f.download(torrent)
+    f.assertFiles({ ...user, 'film (3).mkv': torrent.data })
+  })
+
+  test("a longer file that starts with the torrent's data is not truncated", async (t) => {
+    const torrent = film()
+    const user = { 'film.mkv': Buffer.concat([torrent.data, USER]) }
+    const f = await Fixture.start(t, user)
+    await f.download(torrent)
+    f.assertFiles({ ...user, 'film (2).mkv': torrent.data })
+  })
+
+  test("a user's file with the name of an empty file is not truncated or deleted", async (t) => {
+    const torrent = testTorrent('album', { a: randomBytes(100), notes: Buffer.alloc(0) })
+    const f = await Fixture.start(t, { 'album/notes': USER })
+    await f.download(torrent)
+    await f.assertComplete(torrent)
+    await f.removeData(torrent)
+    f.assertFiles({ 'album/notes': USER })
+  })
+
+  for (const [what, path] of [
+    ['a file where the top directory belongs', 'album'],
+    ['a file where a subdirectory belongs', 'album/cd2'],
+    ['a directory where a file belongs', 'album/one.flac/notes'],
+  ] as const)
+    test(`${what} stays, and the download finishes`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t, { [path]: USER }), album()]
+      await f.download(torrent)
+      await f.assertComplete(torrent)
+      await f.removeData(torrent)
+      f.assertFiles({ [path]: USER })
+    })
+
+  for (const start of ['paused', 'now'] as const)
+    test(`a file that appears after add (start: ${start}) and before the first piece stays`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t), film()]
+      await f.add(torrent, { start })
+      f.write({ 'film.mkv.new': USER })
+      fs.renameSync(f.path('film.mkv.new'), f.path('film.mkv'))
+      await f.run('resume', torrent)
+      await f.fetch(torrent)
+      f.assertFiles({ 'film.mkv': USER, 'film (2).mkv': torrent.data })
+    })
+
+  test('a file with the name of a skipped file stays when that file is selected later', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    const select = (priority: 'skip' | 'normal') =>
+      f.link.ask({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file: 1, priority }] })
+    await f.add(torrent, { start: 'paused' })
+    await select('skip')
+    await f.run('resume', torrent)
+    await f.fetch(torrent)
+    f.write({ 'album/cd2/two.flac': USER })
+    await select('normal')
+    await f.until(torrent, ({ sizeBytes }) => sizeBytes === torrent.data.length)
+    await f.fetch(torrent)
+    await f.assertComplete(torrent)
+    await f.removeData(torrent)
+    f.assertFiles({ 'album/cd2/two.flac': USER })
+  })
+
+  test('a magnet link does not overwrite a file with the name in its metadata', async (t) => {
+    const [f, other] = [await Fixture.start(t, { 'film.mkv': USER }), await Fixture.start(t, filesOf(film()))]
+    const torrent = await other.publish('film.mkv')
+    const { listenPort } = (await other.link.ask({ command: 'list' })).agent
+    const magnet = `magnet:?xt=urn:btih:${torrent.infoHash}&x.pe=127.0.0.1:${listenPort}`
+    await f.link.ask({ command: 'add', source: { kind: 'magnet', magnet } })
+    await f.until(torrent, 'seeding')
+    f.assertFiles({ 'film.mkv': USER, 'film (2).mkv': fs.readFileSync(other.path('film.mkv')) })
+  })
+
+  test('overwrite replaces and truncates an unrelated file', async (t) => {
+    const [f, torrent] = [await Fixture.start(t, { 'film.mkv': USER }), film()]
+    await f.download(torrent, { overwrite: true })
+    f.assertFiles(filesOf(torrent))
+  })
+
+  test("overwrite spares another torrent's file and the target of a symlink", async (t) => {
+    const [f, first, second, third] = [await Fixture.start(t, { user: USER }), film(), film(), film('link')]
+    f.symlink('user', 'link')
+    await f.download(first)
+    for (const torrent of [second, third]) await f.download(torrent, { overwrite: true })
+    for (const torrent of [first, second, third]) await f.assertComplete(torrent)
+    f.assertFile('user', USER)
+  })
+})
+
+describe("another client's partial download", CONCURRENT, () => {
+  const PARTIAL: Record<string, (data: Buffer) => Buffer> = {
+    'with zeros': (data) => Buffer.from(data).fill(0, PIECE_BYTES, 2 * PIECE_BYTES),
+    'that is too short': (data) => data.subarray(0, 2 * PIECE_BYTES),
+  }
+  for (const [what, partial] of Object.entries(PARTIAL))
+    test(`a file ${what} is completed in place and stays on remove`, async (t) => {
+      const torrent = film()
+      const f = await Fixture.start(t, { 'film.mkv': partial(torrent.data) })
+      await f.download(torrent)
+      f.assertFiles(filesOf(torrent))
+      assert.ok(f.seeder.sentBytes(torrent) <= PIECE_BYTES)
+      const removed = await f.removeData(torrent)
+      f.assertFiles(filesOf(torrent))
+      assertKept(removed, { 'film.mkv': 'adopted' })
+    })
+
+  test('a directory with a missing file is completed in place', async (t) => {
+    const torrent = album()
+    const f = await Fixture.start(t, { 'album/one.flac': torrent.files[0]!.data })
+    await f.download(torrent)
+    f.assertFiles(filesOf(torrent))
+    await f.removeData(torrent)
+    f.assertFiles({ 'album/one.flac': torrent.files[0]!.data })
+  })
+
+  test('a file with other bytes in one piece stays, and its good pieces are copied', async (t) => {
+    const torrent = film()
+    const f = await Fixture.start(t, { 'film.mkv': edited(torrent.data) })
+    await f.download(torrent)
+    f.assertFiles({ 'film.mkv': edited(torrent.data), 'film (2).mkv': torrent.data })
+    assert.equal(f.seeder.sentBytes(torrent), PIECE_BYTES)
+    const { log } = await f.link.ask({ command: 'show', torrent: torrent.infoHash, parts: ['log'] })
+    assert.ok(log!.some(({ what, about }) => what === 'conflict' && about.includes('film')))
+  })
+
+  test('a file with a second hard link is not written', async (t) => {
+    const torrent = film()
+    const partial = PARTIAL['with zeros']!(torrent.data)
+    const f = await Fixture.start(t, { 'film.mkv': partial })
+    fs.linkSync(f.path('film.mkv'), join(f.outside, 'backup'))
+    await f.download(torrent)
+    f.assertFiles({ backup: partial }, f.outside)
+    await f.assertComplete(torrent)
+  })
+})
+
+describe('remove with data', CONCURRENT, () => {
+  test('deletes the download and its directories, also after a restart', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent)
+    await f.restart()
+    const removed = await f.removeData(torrent)
+    assert.deepEqual(fs.readdirSync(f.downloads), [])
+    assert.deepEqual(removed, { deleted: 2, keptCount: 0, kept: [] })
+  })
+
+  test('deletes an incomplete download', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.add(torrent)
+    await f.fetch(torrent, 3)
+    await f.removeData(torrent)
+    assert.deepEqual(fs.readdirSync(f.downloads), [])
+  })
+
+  test("keeps the user's empty directory, and files that the user put beside the download", async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    fs.mkdirSync(f.path('album/cd2'), { recursive: true })
+    await f.download(torrent)
+    f.write({ 'album/cover.jpg': USER })
+    await f.removeData(torrent)
+    f.assertFiles({ 'album/cover.jpg': USER })
+    assert.ok(fs.existsSync(f.path('album/cd2')), "the user's directory was deleted")
+  })
+
+  test("of a torrent that waits for file selection keeps another torrent's file", async (t) => {
+    const [f, first, second] = [await Fixture.start(t), film(), film()]
+    await f.download(first)
+    await f.add(second, { start: 'metadata' })
+    await f.removeData(second)
+    f.assertFiles(filesOf(first))
+    await f.assertComplete(first)
+  })
+
+  for (const adopted of [false, true])
+    test(`of a paused torrent keeps and reports an unrelated file (adopted: ${adopted})`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t, { 'film.mkv': USER }), film()]
+      await f.add(torrent, { start: 'paused' })
+      const removed = await f.removeData(torrent, adopted ? { adopted } : {})
+      f.assertFiles({ 'film.mkv': USER })
+      assert.deepEqual([removed.deleted, removed.keptCount], [0, 1])
+    })
+
+  for (const how of ['added', 'published'])
+    test(`keeps files that were ${how}, unless adopted files are included`, async (t) => {
+      const torrent = album()
+      const f = await Fixture.start(t, filesOf(torrent))
+      const seed = () => (how === 'added' ? f.add(torrent) : f.publish('album'))
+      const removed = await f.removeData(await seed())
+      f.assertFiles(filesOf(torrent))
+      assertKept(removed, { 'one.flac': 'adopted', 'two.flac': 'adopted' })
+      assert.equal((await f.removeData(await seed(), { adopted: true })).deleted, 2)
+      f.assertFiles({})
+    })
+
+  test('keeps a download that was removed without data and added again', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), film()]
+    await f.download(torrent)
+    await f.link.ask({ command: 'remove', torrents: [torrent.infoHash] })
+    await f.add(torrent)
+    await f.removeData(torrent)
+    f.assertFiles(filesOf(torrent))
+  })
+
+  test("keeps the user's identical copy that replaced the download", async (t) => {
+    const [f, torrent] = [await Fixture.start(t), film()]
+    await f.download(torrent)
+    await f.stop()
+    fs.rmSync(f.path('film.mkv'))
+    f.write(filesOf(torrent))
+    await f.restart()
+    await f.assertComplete(torrent)
+    await f.removeData(torrent)
+    f.assertFiles(filesOf(torrent))
+  })
+
+  test('does not follow a symlink that replaced the directory', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent)
+    fs.renameSync(f.path('album'), join(f.outside, 'album'))
+    f.symlink(join(f.outside, 'album'), 'album')
+    const removed = await f.removeData(torrent)
+    f.assertFiles(filesOf(torrent), f.outside)
+    assertKept(removed, { 'one.flac': 'outside', 'two.flac': 'outside' })
+  })
+
+  test('is rejected for a torrent from the publish directory, as are move and rename', async (t) => {
+    const f = await Fixture.create(t)
+    const publishDir = join(f.home, 'public')
+    const torrent = film()
+    f.write(filesOf(torrent, publishDir))
+    const origin = { path: join(publishDir, 'film.mkv'), look: '' }
+    const fields = { folder: publishDir, whole: true, downloadedBytes: 0, origin }
+    // A saved torrent spares the test the seconds for which the directory must be unchanged.
+    f.writeOldState(torrent, { paths: [origin.path], fields })
+    await f.restart()
+    await assert.rejects(f.removeData(torrent), /publish-dir/)
+    await assert.rejects(f.removeData(torrent, { adopted: true }), /publish-dir/)
+    await assert.rejects(f.move(torrent, '.'), /publish-dir/)
+    await assert.rejects(f.rename(torrent, 0, 'other'), /publish-dir/)
+    f.assertFiles(filesOf(torrent), publishDir)
+    await f.assertComplete(torrent)
+  })
+})
+
+describe('a download that the user changes', CONCURRENT, () => {
+  for (const [how, change] of Object.entries(CHANGES)) {
+    test(`${how} is kept by remove`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t), film()]
+      await f.download(torrent)
+      const data = change(f.path('film.mkv'), torrent.data)
+      const removed = await f.removeData(torrent)
+      f.assertFiles({ 'film.mkv': data })
+      assert.equal(removed.keptCount, 1)
+    })
+
+    test(`${how} while the agent is stopped continues on a copy`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t), film()]
+      await f.download(torrent)
+      await f.stop()
+      const data = change(f.path('film.mkv'), torrent.data)
+      await f.restart()
+      await f.checked(torrent)
+      await f.fetch(torrent)
+      f.assertFiles({ 'film.mkv': data, 'film (2).mkv': torrent.data })
+      await f.removeData(torrent)
+      f.assertFiles({ 'film.mkv': data })
+    })
+
+    test(`${how} while it is incomplete and paused is not written again`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t), film()]
+      await f.add(torrent)
+      await f.fetch(torrent, 1)
+      await f.run('pause', torrent)
+      const data = change(f.path('film.mkv'), fs.readFileSync(f.path('film.mkv')))
+      await f.run('resume', torrent)
+      await f.fetch(torrent)
+      f.assertFiles({ 'film.mkv': data, 'film (2).mkv': torrent.data })
+    })
+  }
+
+  test('is kept by remove even if adopted files are included', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), film()]
+    await f.download(torrent)
+    f.write({ 'film.mkv': edited(torrent.data) })
+    assertKept(await f.removeData(torrent, { adopted: true }), { 'film.mkv': 'modified' })
+    f.assertFiles({ 'film.mkv': edited(torrent.data) })
+  })
+
+  test('replaced while it is downloading is not written, and the torrent completes', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), film()]
+    await f.add(torrent)
+    await f.fetch(torrent, 1)
+    const data = CHANGES['replaced by a rename']!(f.path('film.mkv'), USER)
+    await f.fetch(torrent)
+    f.assertFiles({ 'film.mkv': data, 'film (2).mkv': torrent.data })
+  })
+
+  test('is noticed by the running torrent', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), film()]
+    await f.download(torrent)
+    f.write({ 'film.mkv': edited(torrent.data) })
+    await f.until(torrent, () => fs.existsSync(f.path('film (2).mkv')))
+    await f.fetch(torrent)
+    f.assertFiles({ 'film.mkv': edited(torrent.data), 'film (2).mkv': torrent.data })
+  })
+
+  for (const overwrite of [false, true])
+    test(`is repaired in place by verify only on request (overwrite: ${overwrite})`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t), film()]
+      await f.download(torrent)
+      await f.run('pause', torrent)
+      f.write({ 'film.mkv': edited(torrent.data) })
+      await f.link.ask({ command: 'verify', torrents: [torrent.infoHash], ...(overwrite && { overwrite }) })
+      await f.run('resume', torrent)
+      await f.fetch(torrent)
+      f.assertFiles(
+        overwrite ? filesOf(torrent) : { 'film.mkv': edited(torrent.data), 'film (2).mkv': torrent.data },
+      )
+    })
+
+  test('fails while a file is missing, and recovers when it is back', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent)
+    fs.renameSync(f.path('album/one.flac'), f.path('away'))
+    assert.match((await f.until(torrent, 'failed')).problem!, /one\.flac/)
+    fs.renameSync(f.path('away'), f.path('album/one.flac'))
+    await f.assertComplete(torrent)
+    f.assertFiles(filesOf(torrent))
+  })
+
+  test('downloads a missing file again after verify', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent)
+    fs.rmSync(f.path('album/one.flac'))
+    await f.restart()
+    await f.until(torrent, 'failed')
+    await f.run('verify', torrent)
+    await f.fetch(torrent)
+    f.assertFiles(filesOf(torrent))
+  })
+})
+
+describe('a published file', CONCURRENT, () => {
+  for (const [how, change] of Object.entries(CHANGES))
+    test(`${how} is not restored by a peer, and the torrent reports the change`, async (t) => {
+      const original = film()
+      const f = await Fixture.start(t, filesOf(original))
+      const torrent = { ...original, infoHash: (await f.publish('film.mkv')).infoHash }
+      await f.stop()
+      const data = change(f.path('film.mkv'), torrent.data)
+      await f.restart()
+      await f.checked(torrent)
+      f.seeder.offer(torrent)
+      const peers = [f.seeder.address]
+      await f.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers }).catch(ignore)
+      const { state, problem } = await f.until(torrent, (row) => ['failed', 'seeding'].includes(row.state))
+      f.assertFiles({ 'film.mkv': data })
+      assert.equal(state, 'failed')
+      assert.match(problem!, /film\.mkv/)
+      await assert.rejects(f.link.ask({ command: 'verify', torrents: [torrent.infoHash], overwrite: true }))
+      assert.equal((await f.run('verify', torrent)).state, 'failed')
+      f.assertFiles({ 'film.mkv': data })
+    })
+
+  test('is not filled by a torrent for which it looks like a partial download', async (t) => {
+    const torrent = film()
+    const partial = Buffer.from(torrent.data).fill(0, PIECE_BYTES)
+    const f = await Fixture.start(t, { 'film.mkv': partial })
+    await f.publish('film.mkv')
+    await f.download(torrent)
+    f.assertFiles({ 'film.mkv': partial, 'film (2).mkv': torrent.data })
+  })
+})
+
+describe('two torrents with the same files', CONCURRENT, () => {
+  for (const order of ['downloader', 'cross-seed'])
+    test(`keep them until both are removed (${order} first)`, async (t) => {
+      const [f, first] = [await Fixture.start(t), album()]
+      const both = [first, crossSeed(first)]
+      await f.download(first)
+      assert.equal((await f.add(both[1]!)).state, 'seeding')
+      if (order === 'cross-seed') both.reverse()
+      await f.run('pause', both[1]!)
+      await f.restart()
+      const removed = await f.removeData(both[0]!, order === 'cross-seed' ? { adopted: true } : {})
+      f.assertFiles(filesOf(first))
+      assertKept(removed, { 'one.flac': 'shared', 'two.flac': 'shared' })
+      await f.removeData(both[1]!)
+      assert.deepEqual(fs.readdirSync(f.downloads), [])
+    })
+
+  test('share them while both download', async (t) => {
+    const [f, first] = [await Fixture.start(t), album()]
+    const second = crossSeed(first)
+    await f.add(first)
+    await f.fetch(first, 2)
+    await f.download(second)
+    await f.fetch(first)
+    f.assertFiles(filesOf(first))
+  })
+
+  test('keep a download that was also published', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), film()]
+    await f.download(torrent)
+    await f.publish('film.mkv')
+    await f.removeData(torrent)
+    f.assertFiles(filesOf(torrent))
+  })
+
+  test('keep a download that the other reaches through a symlink', async (t) => {
+    const [f, first] = [await Fixture.start(t), film()]
+    await f.download(first)
+    f.symlink('film.mkv', 'links/film.mkv')
+    await f.add(crossSeed(first), { folder: f.path('links') })
+    await f.removeData(first)
+    f.assertFiles(filesOf(first))
+    await f.assertComplete(crossSeed(first))
+  })
+
+  for (const command of ['move', 'move to another file system', 'rename'])
+    test(`both stay complete after a ${command} of one`, async (t) => {
+      const [f, first] = [await Fixture.start(t), album()]
+      const second = crossSeed(first)
+      await f.download(first)
+      await f.add(second)
+      if (command === 'rename') await f.rename(first, 0, 'renamed.flac')
+      else await f.move(first, command === 'move' ? 'done' : f.shared)
+      for (const torrent of [first, second]) await f.assertComplete(torrent)
+      await f.removeData(first)
+      await f.assertComplete(second)
+      await f.removeData(second)
+      for (const directory of [f.downloads, f.shared]) f.assertFiles({}, directory)
+    })
+})
+
+describe('move and rename', CONCURRENT, () => {
+  test('a move to a symlink to the same directory changes nothing', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent)
+    f.symlink('.', 'alias')
+    await f.move(torrent, 'alias')
+    f.assertFiles(filesOf(torrent))
+    await f.assertComplete(torrent)
+  })
+
+  test('a move to the real path of a directory that became a symlink changes nothing', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent, { folder: f.path('old') })
+    fs.renameSync(f.path('old'), f.path('new'))
+    f.symlink('new', 'old')
+    await f.move(torrent, 'new')
+    f.assertFiles(filesOf(torrent, 'new'))
+    await f.assertComplete(torrent)
+  })
+
+  for (const [what, target] of [
+    ['directory', 'album'],
+    ['file', 'album/one.flac'],
+  ] as const)
+    test(`a move to where a symlink points back at the ${what} keeps the only copy`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t), album()]
+      await f.download(torrent)
+      f.symlink(target, `done/${target}`)
+      await f.move(torrent, 'done').catch(ignore)
+      await f.assertComplete(torrent)
+    })
+
+  for (const where of ['the same', 'another']) {
+    const options = where === 'another' ? TWO_FILE_SYSTEMS : {}
+    const target = (f: Fixture): string => (where === 'another' ? f.shared : f.path('done'))
+
+    test(`a move on ${where} file system keeps who owns each file`, options, async (t) => {
+      const torrent = album()
+      const adopted = { 'album/one.flac': torrent.files[0]!.data }
+      const f = await Fixture.start(t, { ...adopted, 'album/cover.jpg': USER })
+      await f.download(torrent)
+      await f.move(torrent, target(f))
+      f.assertFiles(filesOf(torrent), target(f))
+      f.assertFiles({ 'cover.jpg': USER }, 'album')
+      await f.restart()
+      await f.removeData(torrent)
+      f.assertFiles(adopted, target(f))
+    })
+
+    test(`a move on ${where} file system does not overwrite a file of equal size`, options, async (t) => {
+      const [f, torrent] = [await Fixture.start(t), film()]
+      await f.download(torrent)
+      const path = join(target(f), 'film.mkv')
+      f.write({ [path]: edited(torrent.data) })
+      await f.move(torrent, target(f)).catch(ignore)
+      await f.assertComplete(torrent)
+      await f.removeData(torrent)
+      f.assertFile(path, edited(torrent.data))
+    })
+  }
+
+  test("a move onto the user's identical copy does not take ownership of it", async (t) => {
+    const torrent = film()
+    const f = await Fixture.start(t, filesOf(torrent, 'done'))
+    await f.download(torrent)
+    await f.move(torrent, 'done').catch(ignore)
+    await f.removeData(torrent)
+    f.assertFile('done/film.mkv', torrent.data)
+  })
+
+  test('a torrent that never started does not move or rename a file with its name', async (t) => {
+    const [f, torrent] = [await Fixture.start(t, { 'film.mkv': USER }), film()]
+    await f.add(torrent, { start: 'paused' })
+    await f.rename(torrent, 0, 'other.mkv')
+    await f.move(torrent, 'done')
+    await f.run('resume', torrent)
+    await f.fetch(torrent)
+    f.assertFiles({ 'film.mkv': USER, 'done/other.mkv': torrent.data })
+  })
+
+  test("a rename onto a user's file or a dangling symlink is rejected", async (t) => {
+    const [f, torrent] = [await Fixture.start(t, { user: USER }), film()]
+    f.symlink(join(f.outside, 'missing'), 'dangling')
+    await f.download(torrent)
+    for (const name of ['user', 'dangling']) await assert.rejects(f.rename(torrent, 0, name))
+    f.assertFiles({ user: USER, ...filesOf(torrent) })
+    await f.assertComplete(torrent)
+  })
+
+  test('a rename onto the name of a torrent without data leaves both intact', async (t) => {
+    const [f, first, second] = [await Fixture.start(t), film(), film('other.mkv')]
+    await f.download(first)
+    await f.add(second)
+    await f.rename(first, 0, 'other.mkv').catch(ignore)
+    await f.fetch(second)
+    for (const torrent of [first, second]) await f.assertComplete(torrent)
+  })
+
+  test('remove deletes a renamed file, and keeps a new file with the old name', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), film()]
+    await f.download(torrent)
+    await f.rename(torrent, 0, 'other.mkv')
+    f.write({ 'film.mkv': USER })
+    await f.restart()
+    await f.removeData(torrent)
+    f.assertFiles({ 'film.mkv': USER })
+  })
+})
+
+describe("the agent's data directory inside the download directory", CONCURRENT, () => {
+  for (const name of ['skep-data', 'alias'])
+    test(`is not written by a torrent named ${name}`, async (t) => {
+      const f = await Fixture.create(t)
+      f.symlink('skep-data', 'alias')
+      await f.restart({ dataDir: f.path('skep-data/agent') })
+      const token = fs.readFileSync(f.path('skep-data/agent/control-token'))
+      const torrent = testTorrent(name, { 'agent/control-token': USER, 'agent/torrents/new': USER })
+      await f.download(torrent, name === 'alias' ? { overwrite: true } : {})
+      f.assertFile('skep-data/agent/control-token', token)
+      assert.ok(!fs.existsSync(f.path('skep-data/agent/torrents/new')))
+      await f.assertComplete(torrent)
+    })
+
+  test('is not written by a torrent that has only new names in it', async (t) => {
+    const f = await Fixture.create(t)
+    await f.restart({ dataDir: f.path('skep-data/agent') })
+    await f.download(testTorrent('skep-data', { 'agent/settings.json': USER }))
+    assert.ok(!fs.existsSync(f.path('skep-data/agent/settings.json')))
+  })
+
+  test('cannot be named by add, move or publish', async (t) => {
+    const [f, torrent] = [await Fixture.create(t), testTorrent('agent', { 'settings.json': USER })]
+    const dataDir = f.path('skep-data/agent')
+    await f.restart({ dataDir })
+    await assert.rejects(f.add(film(), { folder: dataDir }))
+    await assert.rejects(f.publish(join(dataDir, 'control-token')))
+    await f.download(torrent)
+    await assert.rejects(f.move(torrent, dataDir))
+    await f.move(torrent, 'skep-data').catch(ignore)
+    assert.ok(!fs.existsSync(join(dataDir, 'settings.json')))
+    await f.assertComplete(torrent)
+  })
+})
+
+describe('state written by version 0.4.0', CONCURRENT, () => {
+  test('a partial download continues in place and is deleted by remove', async (t) => {
+    const [f, torrent] = [await Fixture.create(t), film()]
+    // The second piece was being written when the agent stopped.
+    f.write({ 'film.mkv': torrent.data.subarray(0, PIECE_BYTES + 1000) })
+    f.writeOldState(torrent, { pieces: 1 })
+    await f.restart()
+    await f.fetch(torrent)
+    f.assertFiles(filesOf(torrent))
+    await f.removeData(torrent)
+    f.assertFiles({})
+  })
+
+  for (const paused of [false, true])
+    test(`a complete download is deleted by remove (paused: ${paused})`, async (t) => {
+      const [f, torrent] = [await Fixture.create(t), album()]
+      f.write(filesOf(torrent))
+      f.writeOldState(torrent, { fields: { paused } })
+      await f.restart()
+      await f.checked(torrent)
+      await f.removeData(torrent)
+      f.assertFiles({})
+    })
+
+  for (const [what, fields] of Object.entries({
+    published: { whole: true, downloadedBytes: 0 },
+    'found on disk': { downloadedBytes: 0 },
+    'found on disk but for one piece': { downloadedBytes: PIECE_BYTES },
+  }))
+    test(`files that were ${what} are kept by remove`, async (t) => {
+      const [f, torrent] = [await Fixture.create(t), album()]
+      f.write(filesOf(torrent))
+      f.writeOldState(torrent, { fields })
+      await f.restart()
+      await f.assertComplete(torrent)
+      await f.removeData(torrent)
+      f.assertFiles(filesOf(torrent))
+    })
+
+  test('a download that was edited before the upgrade is not written or deleted', async (t) => {
+    const [f, torrent] = [await Fixture.create(t), film()]
+    f.write(filesOf(torrent))
+    f.writeOldState(torrent)
+    const data = CHANGES['replaced by a rename']!(f.path('film.mkv'), torrent.data)
+    await f.restart()
+    await f.checked(torrent)
+    await f.fetch(torrent)
+    await f.removeData(torrent)
+    f.assertFiles({ 'film.mkv': data })
+  })
+
+  test('files that two paused torrents share are kept when one is removed', async (t) => {
+    const [f, torrent] = [await Fixture.create(t), film()]
+    f.write(filesOf(torrent))
+    f.writeOldState(torrent, { fields: { paused: true } })
+    f.writeOldState(crossSeed(torrent), { fields: { paused: true, downloadedBytes: 0 } })
+    await f.restart()
+    await f.removeData(torrent)
+    f.assertFiles(filesOf(torrent))
+  })
+})

@@ -1,0 +1,154 @@
+// The model of the ownership test: the bytes and symlinks that the user made, and where they must be.
+
+import * as fs from 'node:fs'
+import { dirname, join } from 'node:path'
+
+type UserFile = {
+  readonly data: Buffer
+  /** Another client's partial download: the agent may fill its zeros and extend it. */
+  readonly partial: boolean
+  /** At least one of them holds the data. There are several if a move left more than one candidate. */
+  paths: string[]
+}
+
+/** Returns whether `found` has every byte of `data` that is not zero. */
+const fills = (data: Buffer, found: Buffer): boolean =>
+  found.length >= data.length && data.every((byte, i) => byte === 0 || byte === found[i])
+
+const holds = ({ data, partial }: UserFile, found: Buffer | null): boolean =>
+  found !== null && (found.equals(data) || (partial && fills(data, found)))
+
+export function lstat(path: string): fs.Stats | undefined {
+  try {
+    return fs.lstatSync(path, { throwIfNoEntry: false })
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns null for anything but a regular file. */
+const read = (path: string): Buffer | null => (lstat(path)?.isFile() ? fs.readFileSync(path) : null)
+
+function inode(path: string): string {
+  const stats = lstat(path)
+  return `${stats?.dev}:${stats?.ino}`
+}
+
+/** Every path is absolute and has no symlinks in its directories. */
+export class UserFiles {
+  private readonly roots: readonly string[]
+  private files: UserFile[] = []
+  /** Including files that the user has since changed or deleted. */
+  private readonly history: UserFile[] = []
+  private readonly symlinks = new Map<string, string>()
+
+  constructor(roots: readonly string[]) {
+    this.roots = roots
+  }
+
+  /** Lists the regular files on disk, the agent's included. */
+  scan(directories = this.roots): string[] {
+    return directories.flatMap((directory) =>
+      fs.readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
+        const path = join(directory, entry.name)
+        return entry.isDirectory() ? this.scan([path]) : entry.isFile() ? [path] : []
+      }),
+    )
+  }
+
+  /** Returns the user's file at `path`, if the model has one. */
+  at(path: string): UserFile | undefined {
+    return this.files.find(({ paths }) => paths.includes(path))
+  }
+
+  /** Creates the directories of `path` and returns its real path, or null if the name is not free. */
+  prepare(path: string): string | null {
+    try {
+      fs.mkdirSync(dirname(path), { recursive: true })
+      const real = join(fs.realpathSync.native(dirname(path)), path.slice(dirname(path).length))
+      return lstat(real) === undefined ? real : null
+    } catch {
+      return null
+    }
+  }
+
+  create(path: string, data: Buffer, partial = false): void {
+    fs.writeFileSync(path, data, { flag: 'wx' })
+    this.track(path, data, partial)
+  }
+
+  replace(path: string, data: Buffer): void {
+    fs.writeFileSync(`${path}.new`, data, { flag: 'wx' })
+    fs.renameSync(`${path}.new`, path)
+    this.forget(path)
+    this.track(path, data, false)
+  }
+
+  /** Writes into an existing file, which changes all of its hard links. */
+  write(path: string, bytes: Buffer, position: number): void {
+    const descriptor = fs.openSync(path, 'r+')
+    fs.writeSync(descriptor, bytes, 0, bytes.length, position)
+    fs.closeSync(descriptor)
+    const links = this.files.flatMap(({ paths }) => paths).filter((link) => inode(link) === inode(path))
+    const certain = links.filter((link) => this.at(link)!.paths.length === 1)
+    for (const link of links) this.forget(link)
+    for (const link of new Set([path, ...certain])) this.track(link, fs.readFileSync(path), false)
+  }
+
+  delete(path: string): void {
+    fs.rmSync(path)
+    this.forget(path)
+  }
+
+  hardLink(target: string, path: string): void {
+    fs.linkSync(target, path)
+    const file = this.at(target)
+    if (file?.paths.length === 1) this.track(path, file.data, file.partial)
+  }
+
+  symlink(target: string, path: string): void {
+    fs.symlinkSync(target, path)
+    this.symlinks.set(path, target)
+  }
+
+  /** Allows the agent to delete the user's copies of `data`, complete or partial, except below `outside`. */
+  release(data: Buffer, outside: string): void {
+    this.files = this.files.filter((file) => !holds(file, data) || file.paths[0]!.startsWith(outside))
+  }
+
+  /** Returns whether the file at `path` has content that the user ever wrote. */
+  wrote(path: string): boolean {
+    const found = read(path)
+    return this.history.some((file) => holds(file, found))
+  }
+
+  /**
+   * Throws if a file or symlink of the user is changed or gone. `movable` tells whether a move or rename may
+   * have taken the file from a path; the model then follows it.
+   */
+  check(movable: (path: string) => boolean): void {
+    for (const [path, target] of this.symlinks)
+      if (!lstat(path)?.isSymbolicLink() || fs.readlinkSync(path) !== target)
+        throw new Error(`the user's symlink ${path} is gone`)
+    const before = this.files.map(({ paths }) => paths)
+    for (const file of this.files) file.paths = file.paths.filter((path) => holds(file, read(path)))
+    const taken = new Set(this.files.flatMap(({ paths }) => (paths.length === 1 ? paths : [])))
+    for (const [i, file] of this.files.entries()) {
+      if (file.paths.length === 0 && before[i]!.some(movable))
+        file.paths = this.scan().filter((path) => !taken.has(path) && holds(file, read(path)))
+      if (file.paths.length === 0)
+        throw new Error(`the user's file ${before[i]} is ${lstat(before[i]![0]!) ? 'changed' : 'lost'}`)
+    }
+  }
+
+  private track(path: string, data: Buffer, partial: boolean): void {
+    if (data.length === 0) return
+    const file = { data, partial, paths: [path] }
+    this.files.push(file)
+    this.history.push(file)
+  }
+
+  private forget(path: string): void {
+    this.files = this.files.filter(({ paths }) => !paths.includes(path))
+  }
+}
