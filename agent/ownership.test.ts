@@ -235,6 +235,19 @@ describe('remove with data', CONCURRENT, () => {
     assert.deepEqual(removed, { deleted: 2, keptCount: 0, kept: [] })
   })
 
+  test('deletes an empty file whose creation a crash left unrecorded', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), testTorrent('album', { a: USER, empty: Buffer.alloc(0) })]
+    await f.add(torrent)
+    await f.stop()
+    const ledger = join(f.home, `data/torrents/${torrent.infoHash}.files`)
+    const stored = fs.readFileSync(ledger, 'utf8')
+    assert.match(stored, /"created"/)
+    fs.writeFileSync(ledger, stored.replaceAll('"created"', '"none"'))
+    await f.restart()
+    await f.removeData(torrent)
+    f.assertFiles({})
+  })
+
   test('deletes an incomplete download', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.add(torrent)

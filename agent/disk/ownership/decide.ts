@@ -52,11 +52,12 @@ export function decide(facts: Facts): Decision {
   const complete = now.sizeBytes === length && !evidence.incomplete
   if (record.role === 'published') return complete ? 'published' : 'changed'
   if (isStillOwned(facts)) return record.role as Decision
-  if (complete) return 'adopted'
+  // A crash between the creation of a file and its ledger record leaves an empty file.
+  const isUnrecorded = record.role === 'none' && facts.reserved && now.sizeBytes === 0n && !now.symlink
+  if (complete) return isUnrecorded ? 'created' : 'adopted'
   if (facts.overwrite && exclusive) return record.role === 'created' ? 'created' : 'overwrite'
   if (now.sizeBytes > length) return 'conflict'
-  // A crash between the creation of a file and its ledger record leaves an empty file.
-  if (record.role === 'none' && facts.reserved && now.sizeBytes === 0n && exclusive) return 'created'
+  if (isUnrecorded && exclusive) return 'created'
   const looksLikeDownload = facts.related || now.sizeBytes === length
   if (!evidence.nonzero && looksLikeDownload && exclusive && now.links === 1n) return 'resumed'
   // Only pieces that it shares with other files fail. Downloaded data is compared with it, never written.
@@ -84,13 +85,21 @@ export type LegacyHistory = {
 /** File timestamps come from a coarse clock that lags by up to one kernel tick. */
 const CLOCK_LAG_MS = 10
 
+/** An existing file of a torrent that a version without a ledger added. */
+export type LegacyFile = { readonly file: number; readonly now: FileState; readonly incomplete: boolean }
+
 /**
- * True if a version without a ledger created the file. The torrent must have downloaded data, and the file
- * must have been created and modified after the torrent was added. `incomplete` stands in for the byte count,
- * which those versions only saved every five minutes.
+ * Returns the indexes of the files that a version without a ledger created. Such a file was created and
+ * modified after the torrent was added. The complete ones count only if the torrent has downloaded enough
+ * bytes for all of them; otherwise the user may have copied them there.
  */
-export function isLegacyDownload(now: FileState, history: LegacyHistory, incomplete: boolean): boolean {
+export function legacyDownloads(files: readonly LegacyFile[], history: LegacyHistory): Set<number> {
   const addedNs = BigInt(Math.floor(history.addedAt) - CLOCK_LAG_MS) * 1_000_000n
-  const isNewer = now.mtimeNs >= addedNs && (now.createdNs === 0n || now.createdNs >= addedNs)
-  return isNewer && (history.downloadedBytes > 0 || incomplete)
+  const newer = files.filter(
+    ({ now }) => now.mtimeNs >= addedNs && (now.createdNs === 0n || now.createdNs >= addedNs),
+  )
+  let completeBytes = 0
+  for (const { now, incomplete } of newer) if (!incomplete) completeBytes += Number(now.sizeBytes)
+  const downloaded = history.downloadedBytes > 0 && history.downloadedBytes >= completeBytes
+  return new Set(newer.filter(({ incomplete }) => incomplete || downloaded).map(({ file }) => file))
 }

@@ -11,7 +11,7 @@ import { Folder } from '../folder.ts'
 import type { Layout } from '../layout.ts'
 import type { Resume } from '../resume.ts'
 import { trust } from '../trust.ts'
-import { type Decision, decide, type Facts, isLegacyDownload, type LegacyHistory } from './decide.ts'
+import { type Decision, decide, type Facts, type LegacyHistory, legacyDownloads } from './decide.ts'
 import { EvidenceReader } from './evidence.ts'
 import { FileGuard } from './guard.ts'
 import { isWritable, type Ledger } from './ledger.ts'
@@ -214,6 +214,7 @@ async function gatherFacts(
     const isComplete = !evidence.incomplete && now.sizeBytes === BigInt(lengthBytes)
     if (read && !isComplete && !now.symlink && (now.mode & 0o222) !== 0) candidates.set(file, now)
   }
+  resolveLegacyRoles(facts, data.history)
   const users = await disk.registry.usersOf(ledger, candidates)
   const paths = new Paths(ledger, disk.registry)
   for (const file of candidates.keys())
@@ -222,19 +223,29 @@ async function gatherFacts(
   return facts
 }
 
-/** Returns the record to decide by. It resolves the role `legacy` and lets a torrent join a co-writer. */
+/** Replaces the role `legacy` in `facts` with `created` or `adopted`. */
+function resolveLegacyRoles(facts: Map<number, Facts>, history: LegacyHistory | null): void {
+  const legacy = [...facts]
+    .filter(([, { record }]) => record.role === 'legacy')
+    .map(([file, { now, evidence }]) => ({ file, now, incomplete: evidence.incomplete }))
+  const created = history === null ? null : legacyDownloads(legacy, history)
+  for (const { file, now } of legacy)
+    facts.set(file, {
+      ...facts.get(file)!,
+      record: created?.has(file) ? { role: 'created', id: now.id, dirty: true } : { role: 'adopted' },
+    })
+}
+
+/** Returns the record to decide by, which lets a torrent join a co-writer. */
 function effectiveRecord(
   data: TorrentData,
   file: number,
   now: FileState,
   incomplete: boolean,
 ): Facts['record'] {
-  const { ledger, disk, history } = data
+  const { ledger, disk } = data
   const record = ledger.files[file]!
-  if (record.role === 'legacy') {
-    const created = history !== null && isLegacyDownload(now, history, incomplete)
-    return created ? { role: 'created', id: now.id, dirty: true } : { role: 'adopted' }
-  }
+  if (record.role === 'legacy') return record
   const joins = isWritable(record.role) || (incomplete && record.role !== 'published')
   const mayHaveCoWriter = joins && !isUnchanged(data.saved?.marks[file] ?? null, now)
   const coWriter = mayHaveCoWriter ? disk.registry.coWriter(ledger, file, now) : undefined
