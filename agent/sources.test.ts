@@ -129,6 +129,16 @@ test('xs supplies the metadata; a forbidden address and a wrong file are reporte
   assert.match(errors.join('\n'), /is a loopback address.*\n.*not the .torrent file of this link$/)
 })
 
+test('a torrent without any bytes gives its metadata to a magnet link', async (t) => {
+  const [seed, other] = [await agent(await folder(t)), await agent(await folder(t))]
+  const info = { name: 'empty', length: 0, 'piece length': 16_384, pieces: '' }
+  const { infoHash } = await addFile(seed.link, encode({ info }))
+  await until(seed.link, seeding)
+  const { listenPort } = (await seed.link.ask({ command: 'list' })).agent
+  await addLink(other.link, `magnet:?xt=urn:btih:${infoHash}&x.pe=127.0.0.1:${listenPort}`)
+  assert.equal((await until(other.link, seeding)).name, 'empty')
+})
+
 test('a URL can redirect to a magnet link', async (t) => {
   const { magnet, infoHash } = torrent('film')
   const origin = await serve(t, ({ url, headers }, response) => {

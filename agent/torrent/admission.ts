@@ -165,7 +165,8 @@ export function dial(t: Torrent, effects: Effects): void {
 /** Who has everything is of no use once we do, and who will never ask (BEP 21) neither. */
 export function dropUseless(t: Torrent, peer: Peer, effects: Effects): void {
   if (!t.complete || peer.rank === 'pinned') return
-  const full = peer.pieces === t.contents.piecesCount
+  // In a torrent without pieces everybody has all of them, even a peer that still needs the metadata.
+  const full = peer.pieces > 0 && peer.pieces === t.contents.piecesCount
   if (full || (peer.uploadOnly && !peer.interested)) expel(t, peer, 'neither side is interested', effects)
 }
 
