@@ -151,6 +151,16 @@ test('a URL can redirect to a magnet link', async (t) => {
   assert.deepEqual(peersOf(found.link), [{ address: '127.0.0.1', port: 1 }])
 })
 
+test('a server that switches protocols fails the request', async (t) => {
+  const url = await serve(t, ({ socket }) =>
+    socket.end('HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: h2c\r\n\r\n'),
+  )
+  await assert.rejects(
+    findSource({ kind: 'url', url }, () => newReach([url]), 'test'),
+    /switches to another protocol/,
+  )
+})
+
 test('DHT nodes of a torrent are contacted, unless it is private or their address is forbidden', async (t) => {
   const sockets = [0, 1, 2].map(() => createSocket('udp4').bind(0, '127.0.0.1'))
   t.after(() => sockets.map((socket) => socket.close()))

@@ -171,6 +171,11 @@ async function ask(url: URL, place: Place, address: string, limits: Asking): Pro
     const sent = send()
     // Taken back while its answer is read, it says so here, too.
     sent.on('error', () => {})
+    // Without this listener Node reports neither a response nor an error, and ignores the abort signal.
+    sent.on('upgrade', (_, socket) => {
+      socket.destroy()
+      sent.emit('error', new Failed(`${place.host} switches to another protocol (HTTP status 101)`))
+    })
     sent.end()
     try {
       const [answer] = (await once(sent, 'response')) as [IncomingMessage]
