@@ -43,9 +43,16 @@ function bytesHere({ pieceLengthBytes }: Contents, have: Uint8Array, from: numbe
 
 /** Of the whole torrent, as its trackers are told. */
 export function leftBytes({ torrent }: TorrentRun): number {
-  const { lengthBytes, pieceLengthBytes, piecesCount } = torrent.contents
-  return torrent.seeding ? 0 : Math.min(lengthBytes, (piecesCount - torrent.havePieces) * pieceLengthBytes)
+  const { contents, have, havePieces, seeding } = torrent
+  const { piecesCount } = contents
+  return seeding ? 0 : bytesOfPieces(contents, piecesCount - havePieces, !hasPiece(have, piecesCount - 1))
 }
+
+/** The bytes in `count` pieces. `withLast`: the torrent's last piece, which can be shorter, is among them. */
+const bytesOfPieces = (contents: Contents, count: number, withLast: boolean): number =>
+  withLast
+    ? contents.lengthBytes - (contents.piecesCount - count) * contents.pieceLengthBytes
+    : count * contents.pieceLengthBytes
 
 /** What it moved in all its lives. */
 export const countsOf = (
@@ -82,8 +89,7 @@ export function torrentRow(facts: Facts): TorrentRow {
     up += upRate
   }
   const sizeBytes = contents === null ? 0 : wantedBytes(contents, kept.files)
-  const left =
-    contents === null ? 0 : Math.min(sizeBytes, missing(contents, facts) * contents.pieceLengthBytes)
+  const left = contents === null ? 0 : Math.min(sizeBytes, missingBytes(contents, facts))
   const known = run !== null || facts.rested !== null
   const here = !known ? Number(kept.completedAt !== null) : sizeBytes === 0 ? 1 : 1 - left / sizeBytes
   const heard = swarm.filter((tracker) => tracker.state === 'working')
@@ -105,15 +111,19 @@ export function torrentRow(facts: Facts): TorrentRow {
   }
 }
 
-/** Pieces that are wanted, and not here. */
-function missing(contents: Contents, { run, rested, kept }: Facts): number {
-  if (run !== null) return run.torrent.complete ? 0 : run.torrent.picker.missing
+/** The bytes of the pieces that are wanted and missing. */
+function missingBytes(contents: Contents, { run, rested, kept }: Facts): number {
+  const last = contents.piecesCount - 1
+  if (run !== null) {
+    const { complete, picker } = run.torrent
+    return complete ? 0 : bytesOfPieces(contents, picker.missing, picker.wants(last))
+  }
   if (rested === null) return 0
   const wanted = priorityOfPieces(contents, wantedFiles(contents, kept.files))
+  const isMissing = (piece: number): boolean => wanted?.[piece] !== 0 && !hasPiece(rested, piece)
   let count = 0
-  for (let piece = 0; piece < contents.piecesCount; piece++)
-    if (wanted?.[piece] !== 0 && !hasPiece(rested, piece)) count++
-  return count
+  for (let piece = 0; piece <= last; piece++) if (isMissing(piece)) count++
+  return bytesOfPieces(contents, count, count > 0 && isMissing(last))
 }
 
 /** Padding is left out: it is nobody's file. `have` null: nothing is here. */

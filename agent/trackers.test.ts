@@ -9,7 +9,9 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
+import { encode } from '@skep/wire/bencode.ts'
 import { startSmallTracker } from './finding/trackers/sim/tracker.ts'
+import { hash } from './sources.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
 test('a download is announced as completed, once; what was found to be there never is', async (t) => {
@@ -38,6 +40,24 @@ test('a download is announced as completed, once; what was found to be there nev
   assert.deepEqual(said(leecher.listenPort), ['started', 'completed', 'stopped'])
   assert.deepEqual(said(finder.listenPort), ['started', 'stopped'])
   assert.deepEqual(said(maker.listenPort), ['started', 'stopped'])
+})
+
+test('a missing last piece counts with its own length in `left` and in the progress', async (t) => {
+  const tracker = await startSmallTracker()
+  t.after(() => tracker.close())
+  const home = await folder(t)
+  const { link } = await agent(home, { trackers: [tracker.udp] })
+  const [first, last] = [randomBytes(16_384), randomBytes(4096)]
+  const pieces = Buffer.concat([hash('sha1', first), hash('sha1', last)])
+  const info = { name: 'film', length: 20_480, 'piece length': 16_384, pieces }
+  await writeFile(join(home, 'files/film'), first)
+  const source = { kind: 'torrent', torrent: encode({ info }).toBase64() } as const
+  const { infoHash } = await link.ask({ command: 'add', source })
+  await tracker.until(({ event }) => event === 'started')
+  assert.equal(Number(tracker.heard[0]!.left), last.length)
+  assert.equal((await until(link, ({ state }) => state === 'downloading')).progress, 0.8)
+  await link.ask({ command: 'pause', torrents: [infoHash] })
+  assert.equal((await until(link, ({ state }) => state === 'paused')).progress, 0.8)
 })
 
 test('who adds a torrent again tells it of more trackers', async (t) => {
