@@ -48,3 +48,14 @@ test('lines below the level are not written', () => {
     [],
   )
 })
+
+test('untrusted text can neither control the terminal nor forge a line', () => {
+  const name = 'a\u001b[2J\r\n\u009b\u202eü'
+  const text = lines({ format: 'pretty' }, (log) => {
+    log.warn({ torrent: name, nested: [name] }, name)
+    log.error({ err: new Error(name) }, 'failed')
+  })
+  assert.ok(text[0]!.includes('torrent=a\\u{1b}[2J\\u{d}\\u{a}\\u{9b}\\u{202e}ü'))
+  assert.doesNotMatch(text[0]!.trimEnd(), /\p{C}/u)
+  assert.doesNotMatch(text[1]!.replaceAll('\n  ', '').trimEnd(), /\p{C}/u)
+})

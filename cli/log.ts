@@ -57,18 +57,28 @@ function prettyLine(line: string, colour: boolean): string {
     return line
   }
   const { level, time, name, msg, err, ...rest } = record
-  const paint = (code: number, text: string): string => (colour ? `\u001b[${code}m${text}\u001b[0m` : text)
+  const paint = (code: number, text: string): string =>
+    colour ? `\u001b[${code}m${escaped(text)}\u001b[0m` : escaped(text)
   const fields = Object.entries(rest).map(
     ([key, value]) => `${key}=${typeof value === 'string' ? value : JSON.stringify(value)}`,
   )
   const at = String(time).slice(11, 19)
   const label = paint(COLOURS[String(level)] ?? 0, String(level).padEnd(5))
-  const text = [paint(90, at), label, paint(90, String(name)), msg, paint(90, fields.join(' '))]
+  const text = [
+    paint(90, at),
+    label,
+    paint(90, String(name)),
+    escaped(String(msg ?? '')),
+    paint(90, fields.join(' ')),
+  ]
     .filter((part) => part !== undefined && part !== '')
     .join(' ')
-  const stack =
-    err === undefined
-      ? ''
-      : `\n${String((err as { stack?: string }).stack ?? JSON.stringify(err)).replaceAll(/^/gm, '  ')}`
+  const trace =
+    err === undefined ? [] : String((err as { stack?: string }).stack ?? JSON.stringify(err)).split('\n')
+  const stack = trace.map((frame) => `\n  ${escaped(frame)}`).join('')
   return `${text.trimEnd()}${stack}\n`
 }
+
+/** Escapes control and bidirectional characters. Values such as a torrent's name are untrusted. */
+const escaped = (text: string): string =>
+  text.replaceAll(/[\p{Cc}\p{Bidi_Control}]/gu, (char) => `\\u{${char.charCodeAt(0).toString(16)}}`)
