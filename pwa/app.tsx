@@ -6,6 +6,7 @@ import type { Settings } from '@skep/wire/control.ts'
 import { send } from './commands.ts'
 import { rate } from './model/format.ts'
 import type { Route } from './model/route.ts'
+import { keptFiles } from './notice.ts'
 import { Icon } from './parts/icon.tsx'
 import { fetchScreen, Later } from './parts/later.tsx'
 import { NoticeBar } from './parts/notice-bar.tsx'
@@ -22,6 +23,7 @@ const loadPublish = async () => (await import('./views/publish.tsx')).Publish
 const loadSettings = async () => (await import('./views/settings.tsx')).Settings
 const loadEverybody = async () => (await import('./views/everybody.tsx')).Everybody
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
+const loadKeptFiles = async () => (await import('./parts/kept-files.tsx')).KeptFilesDialog
 const loadSlowDown = async () => (await import('./parts/slow-down.tsx')).SlowDown
 
 /** The alternative limits while the user is asked for their values; otherwise null. */
@@ -68,6 +70,7 @@ export function App() {
         </main>
       )}
       <NoticeBar />
+      {keptFiles.value && <Later load={loadKeptFiles} {...keptFiles.value} />}
       <nav class="places">
         {!isKnown ? null : (
           <a class="floating" data-here={at.screen === 'transfers' && picked.value === null} href="#/add/">

@@ -4,7 +4,7 @@
 
 import { signal } from '@preact/signals'
 import type { Command, CommandInput, ErrorCode, Reply, Results } from '@skep/wire/control.ts'
-import { tell } from './notice.ts'
+import { showKept, tell } from './notice.ts'
 import { words } from './preferences.ts'
 import { all, forget, read, type Waiting, write } from './saved.ts'
 
@@ -122,6 +122,8 @@ export function answered(reply: Reply): void {
   if (key !== undefined) void forget('outbox', key)
   progress.value = null
   count()
+  // The screen that sent the command may be closed by now, or the page reloaded.
+  if ('result' in reply && reply.result !== null && 'keptCount' in reply.result) showKept(reply.result)
   one.settle(reply)
 }
 

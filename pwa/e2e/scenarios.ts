@@ -1,6 +1,6 @@
 // What people do with the page, as they do it: by names and roles that can be seen or heard.
 
-import { mkdirSync, rmSync } from 'node:fs'
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { until } from '../../e2e/processes.ts'
 import { leaderKilled, trackerPage } from './cluster.ts'
@@ -197,6 +197,36 @@ const undone: Scenario = {
   },
 }
 
+const kept: Scenario = {
+  name: "a download avoids the user's file, and removing it says which files stay",
+  async play(world) {
+    const [seeder, agent] = [await world.agent('kept-seeder'), await world.agent('kept')]
+    const path = (name: string): string => join(agent.downloads, name)
+    writeFileSync(path('film.mkv'), 'another film')
+    await agent.tell('add', await published(seeder, 'film.mkv', 1 << 16), '--wait')
+    for (const name of ['own.bin', 'unwanted.bin']) await published(agent, name, 1 << 16)
+    const page = await world.page(agent, PHONE)
+    const dialog = page.getByRole('dialog')
+    await page.getByText('film.mkv').click()
+    await page.getByText('Saved as film (2).mkv').waitFor()
+    await page.goBack()
+    for (const name of ['unwanted.bin', 'own.bin']) {
+      await page.getByRole('list').getByText(name).click()
+      await page.getByRole('button', { name: 'Remove' }).click()
+      await dialog.getByLabel('Also delete downloaded files').check()
+      if (name === 'unwanted.bin') await dialog.getByLabel('Include files that Skep did not download').check()
+      await dialog.getByRole('button', { name: 'Remove' }).click()
+    }
+    await dialog.getByRole('heading', { name: '1 file was left in place' }).waitFor()
+    await dialog.getByText(path('own.bin')).waitFor()
+    const reason = await dialog.getByRole('heading', { level: 3 }).textContent()
+    await dialog.getByRole('button', { name: 'Close' }).click()
+    if (!existsSync(path('own.bin')) || existsSync(path('unwanted.bin')))
+      throw new Error('the wrong file stayed')
+    return reason!
+  },
+}
+
 const several: Scenario = {
   name: 'several torrents are marked and paused at once, beside the one that is looked at',
   async play(world) {
@@ -240,6 +270,7 @@ export const SCENARIOS: readonly Scenario[] = [
   renewed,
   names,
   undone,
+  kept,
   refused,
   several,
   notified,

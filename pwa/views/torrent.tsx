@@ -15,6 +15,7 @@ import { Remove } from '../parts/remove.tsx'
 import { Share } from '../parts/share.tsx'
 import { language, words } from '../preferences.ts'
 import { details, rowOf, shown } from '../store.ts'
+import { laterWords } from '../words/later.ts'
 import '../styles/screens.css'
 
 const loadTrackers = async () => (await import('./trackers.tsx')).Trackers
@@ -138,14 +139,19 @@ function Files({ infoHash, rests }: { infoHash: string; rests: boolean }) {
   if (files.length === 0 && isUnknown(rowOf(infoHash)!.value)) return <p class="nothing">{w.noFiles}</p>
   return (
     <ul class="rows">
-      {files.map(({ file, path, sizeBytes, progress, priority }) => (
+      {files.map(({ file, path, savedAs, sizeBytes, progress, priority }) => (
         <li key={file}>
           <bdi class="name">{path}</bdi>
           {!rests && (progress === 1 || isPlayable(path)) ? (
             <Play infoHash={infoHash} file={file} path={path} />
           ) : null}
           <span class="facts">
-            {w.of(percent(progress, language.value), bytes(sizeBytes, language.value))}
+            <span>{w.of(percent(progress, language.value), bytes(sizeBytes, language.value))}</span>
+            {savedAs !== undefined && (
+              <span class="saved-as">
+                {laterWords.value.savedAs} <bdi>{savedAs}</bdi>
+              </span>
+            )}
           </span>
           <select
             aria-label={path}
