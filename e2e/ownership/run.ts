@@ -83,16 +83,21 @@ export async function runModel(sequences: number, seed: number, folder: string):
   const counts: Counts = new Map()
   const seconds = (): string => (performance.now() / 1000).toFixed(0)
   let [done, failures] = [0, [] as string[]]
+  // Also after Ctrl-C, for the batches that have ended.
+  process.once('exit', () => {
+    for (const what of [...counts.keys()].sort()) print(`${String(counts.get(what)).padStart(8)}  ${what}`)
+    print(`${done} sequences of ${STEPS} steps from seed ${seed}, ${seconds()} s: ${failures.length} failed`)
+  })
   while (done < sequences && failures.length === 0) {
     const size = Math.min(BATCH, sequences - done)
-    failures = await runBatch(seed + done, size, folder, counts)
+    const batchCounts: Counts = new Map()
+    failures = await runBatch(seed + done, size, folder, batchCounts)
+    for (const [what, count] of batchCounts) counts.set(what, (counts.get(what) ?? 0) + count)
     done += size
-    if (done % 1000 === 0 && done < sequences) print(`${done} sequences, ${seconds()} s`)
+    if (done % 500 === 0 && done < sequences) print(`${done} sequences, ${seconds()} s`)
   }
   failures.sort((a, b) => a.length - b.length)
   for (const [i, report] of failures.entries())
     print(i < MAX_REPORTED_FAILURES ? `${report}\n` : report.split('\n')[0]!)
-  for (const what of [...counts.keys()].sort()) print(`${String(counts.get(what)).padStart(8)}  ${what}`)
-  print(`${done} sequences of ${STEPS} steps from seed ${seed}, ${seconds()} s: ${failures.length} failed`)
   return failures.length === 0 ? 0 : 1
 }
