@@ -41,18 +41,18 @@ const atLeast = (path: string, size: string): Rule => ({
   rule: `quantity(self).compareTo(quantity('${size}')) >= 0`,
   message: `${path} must be at least ${size}`,
 })
-const immutable = (path: string): Rule => ({ rule: 'self == oldSelf', message: `${path} is fixed` })
+const immutable = (path: string): Rule => ({ rule: 'self == oldSelf', message: `${path} is immutable` })
 
 const service = (name: 'udp' | 'http', port: number): Record<string, Extra> => {
   const at = `TrackerCluster.spec.services.${name}`
   return {
     [at]: {
-      words: `The Service for ${name === 'udp' ? 'UDP (BEP 15)' : 'HTTP: announce, scrape, stats and metrics'}.`,
+      words: `Service for ${name === 'udp' ? 'UDP (BEP 15)' : 'HTTP: announce, scrape, stats and metrics'}.`,
       default: {},
       rules: [
         {
           rule: "!has(self.nodePort) || self.type != 'ClusterIP'",
-          message: `spec.services.${name}.nodePort: a Service of type ClusterIP has none`,
+          message: `spec.services.${name}.nodePort cannot be set for a Service of type ClusterIP`,
           fieldPath: '.nodePort',
         },
       ],
@@ -61,11 +61,13 @@ const service = (name: 'udp' | 'http', port: number): Record<string, Extra> => {
     [`${at}.nodePort`]: PORT,
     [`${at}.externalTrafficPolicy`]: { default: 'Local' },
     [`${at}.port`]: {
-      words: `Port of the Service; with hostNetwork of the node. Default ${port}.`,
+      words: `Port of the Service, and of the node if hostNetwork is set. Defaults to ${port}.`,
       default: port,
       ...PORT,
     },
-    [`${at}.loadBalancerClass`]: { words: 'As in a Service; cannot be changed later.' },
+    [`${at}.loadBalancerClass`]: {
+      words: 'Load balancer class of the Service. Kubernetes does not allow changing it later.',
+    },
     [`${at}.loadBalancerSourceRanges`]: { maxItems: 64 },
     [`${at}.loadBalancerSourceRanges[]`]: CIDR,
   }
@@ -76,7 +78,10 @@ const interfaceOf = (field: string): Extra => ({
   pattern: '^[A-Za-z0-9_][A-Za-z0-9_.@-]*$',
   maxLength: 15,
   rules: [
-    { rule: "self != 'lo'", message: `spec.${field}.interface: lo reaches nobody but the node itself` },
+    {
+      rule: "self != 'lo'",
+      message: `spec.${field}.interface cannot be lo: other hosts cannot reach the loopback interface`,
+    },
   ],
 })
 
@@ -100,53 +105,54 @@ const CLUSTER: Record<string, Extra> = {
       },
       {
         rule: `!(${isBootstrapped}) || quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) == 0`,
-        message: 'spec.memory is fixed at the birth of the cluster: back up, and restore into a new one',
+        message:
+          'spec.memory is immutable after the cluster has bootstrapped: back up, and restore into a new cluster',
         fieldPath: '.spec.memory',
       },
       {
         rule: `!(${isBootstrapped}) || (has(self.spec.restoreFrom) == has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))`,
-        message: 'spec.restoreFrom is fixed at the birth of the cluster',
+        message: 'spec.restoreFrom is immutable after the cluster has bootstrapped',
         fieldPath: '.spec.restoreFrom',
       },
     ],
   },
   'TrackerCluster.spec': {
-    words: 'The cluster as it should be. All of it may be left out.',
+    words: 'Desired state of the cluster. All fields are optional.',
     default: {},
     rules: [
       {
         rule: `!has(self.tolerateFailures) || ${minReplicas} >= 2 * self.tolerateFailures + 1`,
         message:
-          'spec.replicas (with autoscaling: spec.autoscaling.min) must be at least twice spec.tolerateFailures and one',
+          'spec.replicas (with autoscaling: spec.autoscaling.min) must be at least 2 * spec.tolerateFailures + 1',
         fieldPath: '.tolerateFailures',
       },
       {
         rule: '!has(self.tolerateFailures) || self.maxVoters >= 2 * self.tolerateFailures + 1',
-        message: 'spec.maxVoters must be at least twice spec.tolerateFailures and one',
+        message: 'spec.maxVoters must be at least 2 * spec.tolerateFailures + 1',
         fieldPath: '.maxVoters',
       },
       {
         rule: "!self.hostNetwork || self.topologySpread.nodes != 'Off'",
         message:
-          'spec.topologySpread.nodes cannot be Off with spec.hostNetwork: two replicas need the same ports',
+          'spec.topologySpread.nodes cannot be Off with spec.hostNetwork: replicas on the same node would need the same ports',
         fieldPath: '.topologySpread.nodes',
       },
       {
         rule: 'self.hostNetwork || !has(self.xdp) || !has(self.xdp.interface)',
         message:
-          "spec.xdp.interface needs spec.hostNetwork: what reaches a pod's own network has passed the node's stack already",
+          "spec.xdp.interface requires spec.hostNetwork: traffic to a pod network has already passed through the node's network stack",
         fieldPath: '.xdp.interface',
       },
       {
         rule: "!self.multicast.enabled || self.topologySpread.nodes != 'Off'",
         message:
-          'spec.topologySpread.nodes cannot be Off with spec.multicast: two replicas need the same ports',
+          'spec.topologySpread.nodes cannot be Off with spec.multicast: replicas on the same node would need the same ports',
         fieldPath: '.topologySpread.nodes',
       },
       {
         rule: '!has(self.tls) || !has(self.tls.secretName) || !has(self.replicaTls) || !has(self.replicaTls.secretName) || self.tls.secretName != self.replicaTls.secretName',
         message:
-          'spec.replicaTls.secretName must be another Secret than that of spec.tls: whoever has a certificate for clients would be a replica',
+          'spec.replicaTls.secretName must differ from spec.tls.secretName: otherwise a client-facing certificate could authenticate as a replica',
         fieldPath: '.replicaTls.secretName',
       },
     ],
@@ -159,18 +165,20 @@ const CLUSTER: Record<string, Extra> = {
     rules: [
       {
         rule: 'self % 2 == 1',
-        message: 'spec.maxVoters must be odd: one more than an odd number bears no more losses',
+        message: 'spec.maxVoters must be odd: an even number of voters adds no fault tolerance',
       },
     ],
   },
   'TrackerCluster.spec.tolerateFailures': { minimum: 0, maximum: LIMITS.tolerateFailures },
   'TrackerCluster.spec.image': { default: {} },
   'TrackerCluster.spec.image.repository': {
-    words: 'Where it is pulled from. Default: where the operator was.',
+    words: "Image repository. Defaults to the operator's repository.",
   },
-  'TrackerCluster.spec.image.tag': { words: "Its tag, the version. Default: the operator's own version." },
+  'TrackerCluster.spec.image.tag': {
+    words: "Image tag, which determines the version. Defaults to the operator's version.",
+  },
   'TrackerCluster.spec.image.pullPolicy': {
-    words: 'When it is pulled. Default IfNotPresent.',
+    words: 'Image pull policy. Defaults to IfNotPresent.',
     default: 'IfNotPresent',
   },
   'TrackerCluster.spec.image.pullSecrets[]': NAME,
@@ -179,25 +187,25 @@ const CLUSTER: Record<string, Extra> = {
     rules: [
       {
         rule: 'quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0',
-        message: 'spec.storage.size must not shrink: volumes cannot',
+        message: 'spec.storage.size cannot be decreased: volumes cannot shrink',
         fieldPath: '.size',
       },
       {
         rule: 'has(self.className) == has(oldSelf.className) && (!has(self.className) || self.className == oldSelf.className)',
-        message:
-          'spec.storage.className is fixed: volumes cannot move; back up, and restore into a new cluster',
+        message: 'spec.storage.className is immutable: back up, and restore into a new cluster',
         fieldPath: '.className',
       },
     ],
   },
   'TrackerCluster.spec.storage.size': {
-    words: 'Of each volume; may grow where the class allows it, never shrink. Default 2Gi.',
+    words:
+      "Size of each replica's volume. It can be increased if the StorageClass allows volume expansion, but never decreased. Defaults to 2Gi.",
     default: '2Gi',
     ...SIZE,
     rules: [atLeast('spec.storage.size', '256Mi')],
   },
   'TrackerCluster.spec.storage.className': {
-    words: "StorageClass of the volumes; fixed. Default: the Kubernetes cluster's default class.",
+    words: 'StorageClass of the volumes. Immutable. Defaults to the default StorageClass.',
     ...NAME,
   },
   'TrackerCluster.spec.storage.retention': { default: 'Retain' },
@@ -205,13 +213,13 @@ const CLUSTER: Record<string, Extra> = {
   ...service('udp', 6969),
   ...service('http', 8168),
   'TrackerCluster.spec.services.http.port': {
-    words: 'Port of the Service; with hostNetwork of the node. Default 8168.',
+    words: 'Port of the Service, and of the node if hostNetwork is set. Defaults to 8168.',
     default: 8168,
     ...PORT,
     rules: [
       {
         rule: 'self != 5560 && self != 8169',
-        message: 'spec.services.http.port: 5560 and 8169 are taken by the replicas themselves',
+        message: 'spec.services.http.port cannot be 5560 or 8169: the replicas use these ports internally',
       },
     ],
   },
@@ -230,17 +238,17 @@ const CLUSTER: Record<string, Extra> = {
     maxLength: 21,
   },
   'TrackerCluster.spec.multicast.resources.requests': {
-    words: 'What the scheduler sets aside, such as memory: 128Mi.',
+    words: 'Resource requests of the sidecar container, such as memory: 128Mi.',
   },
-  'TrackerCluster.spec.multicast.resources.limits': { words: 'What it may take at most.' },
+  'TrackerCluster.spec.multicast.resources.limits': { words: 'Resource limits of the sidecar container.' },
   'TrackerCluster.spec.multicast.resources.requests{}': { orNumber: true },
   'TrackerCluster.spec.multicast.resources.limits{}': { orNumber: true },
   'TrackerCluster.spec.networkKey.secretName': {
-    words: 'A Secret of the same namespace. Default: one is made, <name>-network-key.',
+    words: 'Name of a Secret in the same namespace. If unset, the operator creates <name>-network-key.',
     ...NAME,
   },
   'TrackerCluster.spec.networkKey.key': {
-    words: 'Which entry of the Secret. Default network.key.',
+    words: 'Entry of the Secret that holds the network key. Defaults to network.key.',
     maxLength: 253,
   },
   'TrackerCluster.spec.tls': {
@@ -248,12 +256,12 @@ const CLUSTER: Record<string, Extra> = {
       {
         rule: '!has(self.secretName) || !has(self.dnsNames)',
         message:
-          'spec.tls.dnsNames are for a certificate that the operator makes: leave them out, or spec.tls.secretName',
+          'spec.tls.dnsNames applies only to operator-issued certificates and cannot be combined with spec.tls.secretName',
         fieldPath: '.dnsNames',
       },
       {
         rule: "!self.hsts || (has(self.mode) ? self.mode != 'off' : has(self.secretName))",
-        message: 'spec.tls.hsts would lock browsers out where spec.tls.mode is off',
+        message: 'spec.tls.hsts requires TLS: it would lock browsers out while spec.tls.mode is off',
         fieldPath: '.hsts',
       },
     ],
@@ -284,8 +292,8 @@ const CLUSTER: Record<string, Extra> = {
   'TrackerCluster.spec.memory': { default: '512Mi', ...SIZE, rules: [atLeast('spec.memory', '16Mi')] },
   'TrackerCluster.spec.allowPrivate': {
     words:
-      'Peers with private addresses: auto (shown to private askers only), on (like any other) or off (refused). ' +
-      'Write "on" and "off" in quotes, or YAML takes them for booleans. Default auto.',
+      'How to treat peers with private IP addresses: "auto" (return them only to clients that also have private addresses), "on" (treat them like any other peer) or "off" (reject them). ' +
+      'Quote "on" and "off", or YAML parses them as booleans. Defaults to "auto".',
     default: 'auto',
   },
   'TrackerCluster.spec.preferHighest': { default: false },
@@ -294,11 +302,13 @@ const CLUSTER: Record<string, Extra> = {
     rules: [
       {
         rule: "self.all(name, name.matches('^[a-z][a-z0-9-]*$'))",
-        message: 'spec.options: names are written as in skep tracker --help, without the dashes in front',
+        message:
+          'spec.options keys must be option names from skep tracker --help-all, without the leading dashes',
       },
       {
         rule: `!self.exists(name, name in [${reserved}])`,
-        message: 'spec.options names an option that the operator sets itself, mostly by a field of its own',
+        message:
+          'spec.options contains an option that the operator manages; most such options have their own spec field',
       },
     ],
   },
@@ -308,7 +318,7 @@ const CLUSTER: Record<string, Extra> = {
     rules: [
       {
         rule: 'self.min <= self.max',
-        message: 'spec.autoscaling.min is above spec.autoscaling.max',
+        message: 'spec.autoscaling.min must not exceed spec.autoscaling.max',
         fieldPath: '.min',
       },
     ],
@@ -323,16 +333,20 @@ const CLUSTER: Record<string, Extra> = {
   'TrackerCluster.spec.autoscaling.memoryPercent': { default: 85, minimum: 1, maximum: 100 },
   'TrackerCluster.spec.autoscaling.upAfterSeconds': { default: 30, minimum: 0, maximum: 86_400 },
   'TrackerCluster.spec.autoscaling.downAfterSeconds': { default: 300, minimum: 0, maximum: 86_400 },
-  'TrackerCluster.spec.resources.requests': { words: 'What the scheduler sets aside, such as cpu: 2.' },
+  'TrackerCluster.spec.resources.requests': {
+    words: 'Resource requests of the tracker container, such as cpu: 2.',
+  },
   'TrackerCluster.spec.resources.limits': {
-    words: 'What it may use at most; memory must be spec.memory and 256Mi at least.',
+    words:
+      'Resource limits of the tracker container. The memory limit must be at least spec.memory plus 256Mi.',
   },
   'TrackerCluster.spec.resources.requests{}': { orNumber: true },
   'TrackerCluster.spec.resources.limits{}': { orNumber: true },
   'TrackerCluster.spec.topologySpread': { default: {} },
   'TrackerCluster.spec.topologySpread.nodes': { default: 'Preferred' },
   'TrackerCluster.spec.topologySpread.zones': {
-    words: 'Required: no two replicas in one zone; Preferred: if it can be; Off. Default Preferred.',
+    words:
+      'Spreads replicas evenly across zones (maxSkew 1), so a zone can hold several replicas. Required leaves a pod pending if it would exceed the skew, Preferred schedules it anyway, and Off disables spreading. Defaults to Preferred.',
     default: 'Preferred',
   },
   'TrackerCluster.spec.pod': {
@@ -340,25 +354,30 @@ const CLUSTER: Record<string, Extra> = {
     rules: [
       {
         rule: 'self.terminationGracePeriodSeconds >= self.drainSeconds + 10',
-        message: 'spec.pod.terminationGracePeriodSeconds must be at least spec.pod.drainSeconds and 10',
+        message: 'spec.pod.terminationGracePeriodSeconds must be at least spec.pod.drainSeconds + 10',
         fieldPath: '.terminationGracePeriodSeconds',
       },
     ],
   },
-  'TrackerCluster.spec.pod.labels': { words: 'Labels beside those of the operator.' },
-  'TrackerCluster.spec.pod.annotations': { words: 'Annotations beside those of the operator.' },
-  'TrackerCluster.spec.pod.nodeSelector': { words: 'As in a pod.' },
-  'TrackerCluster.spec.pod.priorityClassName': { words: 'As in a pod.' },
-  'TrackerCluster.spec.pod.runtimeClassName': { words: 'As in a pod.' },
+  'TrackerCluster.spec.pod.labels': { words: 'Additional labels for the pods.' },
+  'TrackerCluster.spec.pod.annotations': { words: 'Additional annotations for the pods.' },
+  'TrackerCluster.spec.pod.nodeSelector': { words: 'Copied to the field of the same name in the pod spec.' },
+  'TrackerCluster.spec.pod.priorityClassName': {
+    words: 'Copied to the field of the same name in the pod spec.',
+  },
+  'TrackerCluster.spec.pod.runtimeClassName': {
+    words: 'Copied to the field of the same name in the pod spec.',
+  },
   'TrackerCluster.spec.pod.serviceAccountName': {
-    words: 'As in a pod; replicas never call the Kubernetes API. Default: one is made.',
+    words:
+      'ServiceAccount of the pods. Replicas never call the Kubernetes API. If unset, the operator creates one.',
   },
   'TrackerCluster.spec.pod.tolerations': { maxItems: 64 },
   'TrackerCluster.spec.pod.terminationGracePeriodSeconds': { default: 60, minimum: 10, maximum: 3600 },
   'TrackerCluster.spec.pod.drainSeconds': { default: 5, minimum: 0, maximum: 600 },
   'TrackerCluster.spec.paused': { default: false },
   'TrackerCluster.spec.hibernated': { default: false },
-  'TrackerCluster.spec.rollout': { words: 'How new versions and changed pods come in.', default: {} },
+  'TrackerCluster.spec.rollout': { words: 'Rolling update settings.', default: {} },
   'TrackerCluster.spec.rollout.surge': { default: false },
   'TrackerCluster.spec.rollout.settleSeconds': { default: 5, minimum: 0, maximum: 3600 },
   'TrackerCluster.spec.replaceAfterSeconds': { default: 300, minimum: 30, maximum: 86_400 },
@@ -366,34 +385,40 @@ const CLUSTER: Record<string, Extra> = {
     rules: [
       {
         rule: 'has(self.backup) != has(self.claimName)',
-        message: 'spec.restoreFrom needs either backup or claimName',
+        message: 'spec.restoreFrom requires exactly one of backup and claimName',
       },
     ],
   },
   'TrackerCluster.spec.restoreFrom.backup': NAME,
   'TrackerCluster.spec.restoreFrom.claimName': NAME,
   'TrackerCluster.spec.restoreFrom.file': { maxLength: 1024 },
-  'TrackerCluster.status': { words: 'The cluster as the operator saw it last.' },
-  'TrackerCluster.status.term': { words: 'Raft term: how many elections there were.' },
-  'TrackerCluster.status.readyReplicas': { words: 'Pods that answer clients.' },
-  'TrackerCluster.status.voters': { words: 'Members that vote; a majority of them must be there.' },
+  'TrackerCluster.status': { words: 'Most recently observed state of the cluster.' },
+  'TrackerCluster.status.term': { words: 'Current Raft term.' },
+  'TrackerCluster.status.readyReplicas': { words: 'Number of pods that are ready to serve clients.' },
+  'TrackerCluster.status.voters': { words: 'Number of Raft voters. A majority of them forms a quorum.' },
   'TrackerCluster.status.announcesPerSecond': {
-    words: 'Announces that all replicas answer a second, of late.',
+    words: 'Recent announces per second, summed over all replicas.',
     fraction: true,
   },
-  'TrackerCluster.status.torrents': { words: 'Torrents in the swarm table.' },
-  'TrackerCluster.status.peers': { words: 'Peers in the swarm table.' },
-  'TrackerCluster.status.members': { words: 'Each member, as Raft knows it.', listKey: 'name' },
+  'TrackerCluster.status.torrents': { words: 'Number of torrents in the swarm table.' },
+  'TrackerCluster.status.peers': { words: 'Number of peers in the swarm table.' },
+  'TrackerCluster.status.members': {
+    words: 'State of each replica and its Raft membership.',
+    listKey: 'name',
+  },
 }
 
 const OTHERS: Record<string, Extra> = {
-  TorrentPolicy: { words: 'Lists of torrents kept in Git: allowed or denied, in force on each replica.' },
+  TorrentPolicy: {
+    words:
+      'An allow list or deny list of torrents that the operator applies to every replica of a TrackerCluster.',
+  },
   'TorrentPolicy.spec': {
-    words: 'The list as it should be.',
+    words: 'Desired contents of the list.',
     rules: [
       {
         rule: 'has(self.infoHashes) || has(self.infoHashesFrom)',
-        message: 'spec needs infoHashes or infoHashesFrom; infoHashes: [] is an empty list',
+        message: 'spec requires infoHashes or infoHashesFrom; use infoHashes: [] for an empty list',
       },
     ],
   },
@@ -402,54 +427,60 @@ const OTHERS: Record<string, Extra> = {
   'TorrentPolicy.spec.infoHashes': { maxItems: 10_000 },
   'TorrentPolicy.spec.infoHashes[]': { minLength: 32, maxLength: 4096 },
   'TorrentPolicy.spec.infoHashesFrom.configMapName': { words: 'Name of the ConfigMap.', ...NAME },
-  'TorrentPolicy.spec.infoHashesFrom.key': { words: 'Only this entry. Default: all.', maxLength: 253 },
-  'TorrentPolicy.status': { words: 'The list as the replicas have it.' },
-  'TorrentPolicy.status.entries': { words: 'Torrents in the list.' },
-  'TorrentPolicy.status.revision': { words: 'Revision that the cluster gave to the list.' },
-  'TorrentPolicy.status.inForce': { words: 'On how many replicas the list is in force, such as "3 of 3".' },
-  TrackerBackup: { words: 'Snapshots of a cluster on a volume: one, or again and again.' },
-  'TrackerBackup.spec': { words: 'What is backed up, when, and where to.' },
+  'TorrentPolicy.spec.infoHashesFrom.key': {
+    words: 'Entry of the ConfigMap to read. Defaults to all entries.',
+    maxLength: 253,
+  },
+  'TorrentPolicy.status': { words: 'Most recently observed state of the list.' },
+  'TorrentPolicy.status.entries': { words: 'Number of torrents in the list.' },
+  'TorrentPolicy.status.revision': { words: 'Revision that the cluster assigned to the list.' },
+  TrackerBackup: { words: 'A one-time or scheduled backup of a TrackerCluster to a volume.' },
+  'TrackerBackup.spec': { words: 'Source, schedule and destination of the backup.' },
   'TrackerBackup.spec.clusterName': { ...NAME, rules: [immutable('spec.clusterName')] },
   'TrackerBackup.spec.schedule': { minLength: 9, maxLength: 100 },
-  'TrackerBackup.spec.suspend': { words: 'No new backups for now. Default false.', default: false },
+  'TrackerBackup.spec.suspend': { words: 'Suspends new backups. Defaults to false.', default: false },
   'TrackerBackup.spec.keep': { default: 7, minimum: 1, maximum: 1000 },
-  'TrackerBackup.spec.storage': { words: 'Where the files go.', default: {} },
+  'TrackerBackup.spec.storage': { words: 'Volume that stores the backup files.', default: {} },
   'TrackerBackup.spec.storage.claimName': NAME,
   'TrackerBackup.spec.storage.size': { default: '10Gi', ...SIZE },
   'TrackerBackup.spec.storage.className': {
-    words: "StorageClass of the claim that is made. Default: the Kubernetes cluster's default class.",
+    words:
+      'StorageClass of the PersistentVolumeClaim that the operator creates. Defaults to the default StorageClass.',
     ...NAME,
   },
-  'TrackerBackup.status': { words: 'What has been backed up.' },
-  'TrackerBackup.status.lastSuccess': { words: 'When the last backup was whole, RFC 3339.' },
-  'TrackerBackup.status.lastFile': { words: 'The file of the last good backup.' },
-  'TrackerBackup.status.lastBytes': { words: 'Its size, bytes.' },
-  'TrackerBackup.status.lastFailure': { words: 'Why the last attempt failed; absent: it did not.' },
+  'TrackerBackup.status': { words: 'Results of the most recent backups.' },
+  'TrackerBackup.status.lastSuccess': { words: 'Completion time of the last successful backup (RFC 3339).' },
+  'TrackerBackup.status.lastFile': { words: 'File name of the last successful backup.' },
+  'TrackerBackup.status.lastBytes': { words: 'Size of the last successful backup, in bytes.' },
+  'TrackerBackup.status.lastFailure': {
+    words: 'Error of the last attempt. Absent if that attempt succeeded.',
+  },
 }
 
 export const EXTRAS: Readonly<Record<string, Extra>> = { ...CLUSTER, ...OTHERS }
 
 /** Fallback descriptions by field name, for fields without a docstring or an entry in `EXTRAS`. */
 export const COMMON_DESCRIPTIONS: Readonly<Record<string, string>> = {
-  observedGeneration: 'The generation of the resource that this was written for.',
-  conditions: 'How it stands, each with a reason and a sentence.',
-  name: 'Its name.',
-  ready: 'Whether it answers clients.',
-  role: 'What it is in the Raft group.',
-  version: 'Version that it runs.',
+  observedGeneration: 'The metadata.generation that this status is based on.',
+  conditions: 'Current conditions of the resource.',
+  name: 'Name of the object.',
+  ready: 'True if the replica is ready to serve clients.',
+  version: 'Skep version that the replica runs.',
   node: 'Node of the pod.',
-  type: 'Of which kind it is.',
+  type: 'Type of the condition.',
   status: 'True, False or Unknown.',
   kind: 'Kind of the step.',
-  reason: 'One word, for programs.',
-  message: 'A sentence, for people.',
-  phase: 'How far it is.',
-  since: 'Since when, RFC 3339.',
-  highSince: 'Since when the load has been high, RFC 3339; absent: it is not.',
-  lowSince: 'Since when the load has been low, RFC 3339; absent: it is not.',
-  lastChange: 'When the number of replicas was last changed by load, RFC 3339.',
-  autoscaling: 'What the load said lately.',
-  networkKey: 'How far a rotation of the network key is.',
-  recovery: 'How far a guided recovery is.',
-  lastStep: 'What the operator did last, and why.',
+  reason: 'Machine-readable reason in CamelCase.',
+  message: 'Human-readable details.',
+  phase: 'Current phase.',
+  since: 'Start time (RFC 3339).',
+  highSince:
+    'Time since which the load has been above the scale-up threshold (RFC 3339). Absent if it is not.',
+  lowSince:
+    'Time since which the load has been below the scale-down threshold (RFC 3339). Absent if it is not.',
+  lastChange: 'Time at which the autoscaler last changed the replica count (RFC 3339).',
+  autoscaling: 'State of the autoscaler.',
+  networkKey: 'Progress of the network key rotation.',
+  recovery: 'Progress of the recovery from quorum loss.',
+  lastStep: "The operator's most recent step and its reason.",
 }

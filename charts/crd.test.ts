@@ -37,7 +37,7 @@ test('the CRD has exactly the fields of types.ts, and generation fails for stale
   assert.throws(() => definitions(types.replace('readonly hibernated?', 'readonly asleep?')), /hibernated/)
   assert.throws(
     () => definitions(types.replace('export type TrackerClusterSpec = {', '$&\n  readonly mute?: number')),
-    /no words for TrackerCluster.spec.mute/,
+    /missing description for TrackerCluster.spec.mute/,
   )
 })
 

@@ -17,7 +17,7 @@ const AGE: Column = {
   name: 'Age',
   type: 'date',
   jsonPath: '.metadata.creationTimestamp',
-  description: 'Since it was made',
+  description: 'Time since creation',
 }
 
 const KINDS: readonly {
@@ -37,18 +37,18 @@ const KINDS: readonly {
       labelSelectorPath: '.status.selector',
     },
     columns: [
-      column('Ready', 'string', condition('Ready'), 'Clients are answered by as many replicas as asked for'),
-      column('Leader', 'string', '.status.leader', 'The pod that leads'),
-      column('Term', 'integer', '.status.term', 'Raft term: how many elections there were'),
-      column('Voters', 'integer', '.status.voters', 'Members that vote'),
-      column('Replicas', 'integer', '.status.readyReplicas', 'Pods that answer clients'),
-      column('Announces/s', 'number', '.status.announcesPerSecond', 'Announces answered a second'),
+      column('Ready', 'string', condition('Ready'), 'Whether the cluster is serving clients'),
+      column('Leader', 'string', '.status.leader', 'Pod of the Raft leader'),
+      column('Term', 'integer', '.status.term', 'Current Raft term'),
+      column('Voters', 'integer', '.status.voters', 'Number of Raft voters'),
+      column('Replicas', 'integer', '.status.readyReplicas', 'Number of ready replicas'),
+      column('Announces/s', 'number', '.status.announcesPerSecond', 'Announces per second'),
       AGE,
-      column('Wished', 'integer', '.status.wishedReplicas', 'Replicas that are aimed at', 1),
+      column('Desired', 'integer', '.status.desiredReplicas', 'Desired number of replicas', 1),
       column('Torrents', 'integer', '.status.torrents', 'Torrents in the swarm table', 1),
       column('Peers', 'integer', '.status.peers', 'Peers in the swarm table', 1),
-      column('Version', 'string', '.status.version', 'Oldest version that runs', 1),
-      column('Step', 'string', '.status.lastStep.kind', 'What the operator did last', 1),
+      column('Version', 'string', '.status.version', 'Oldest running version', 1),
+      column('Step', 'string', '.status.lastStep.kind', 'Most recent operator step', 1),
     ],
   },
   {
@@ -59,7 +59,7 @@ const KINDS: readonly {
       column('Cluster', 'string', '.spec.clusterName', 'The TrackerCluster'),
       column('List', 'string', '.spec.list', 'Allow or Deny'),
       column('Entries', 'integer', '.status.entries', 'Torrents in the list'),
-      column('In force', 'string', '.status.inForce', 'On how many replicas'),
+      column('Applied', 'string', '.status.appliedReplicas', 'Replicas that have applied the list'),
       AGE,
     ],
   },
@@ -69,9 +69,9 @@ const KINDS: readonly {
     short: 'tb',
     columns: [
       column('Cluster', 'string', '.spec.clusterName', 'The TrackerCluster'),
-      column('Schedule', 'string', '.spec.schedule', 'Cron, in UTC'),
-      column('Last good', 'date', '.status.lastSuccess', 'When the last backup was whole'),
-      column('File', 'string', '.status.lastFile', 'The last good file'),
+      column('Schedule', 'string', '.spec.schedule', 'Cron schedule in UTC'),
+      column('Last success', 'date', '.status.lastSuccess', 'Time of the last successful backup'),
+      column('File', 'string', '.status.lastFile', 'File of the last successful backup'),
       AGE,
     ],
   },
@@ -152,8 +152,9 @@ class SchemaBuilder {
   /** Throws if a rule matched no field or a field has no description. */
   finish(): void {
     const unknown = Object.keys(EXTRAS).filter((path) => !this.#seen.has(path))
-    if (unknown.length > 0) throw new Error(`crd-rules.ts names what types.ts has not: ${unknown.join(', ')}`)
-    if (this.#silent.length > 0) throw new Error(`no words for ${this.#silent.join(', ')}`)
+    if (unknown.length > 0)
+      throw new Error(`crd-rules.ts refers to fields that types.ts does not define: ${unknown.join(', ')}`)
+    if (this.#silent.length > 0) throw new Error(`missing description for ${this.#silent.join(', ')}`)
   }
 
   #object(path: string, fields: readonly Field[]): Schema {
@@ -221,7 +222,7 @@ class SchemaBuilder {
         )
       case 'named': {
         const target = this.#types.get(shape.name)
-        if (target === undefined) throw new Error(`${path}: there is no type ${shape.name}`)
+        if (target === undefined) throw new Error(`${path}: unknown type ${shape.name}`)
         return target.kind === 'object'
           ? this.#object(path, fieldsOf(this.#types, shape.name))
           : this.#schema(path, target, extra)

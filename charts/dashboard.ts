@@ -29,29 +29,29 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
   {
     title: 'Clients',
     panels: [
-      number('Serving replicas', 'none', 'Replicas that hold a lease and answer.', [
+      number('Serving replicas', 'none', 'Replicas that hold a lease and serve clients.', [
         `sum by (skep_cluster) (skep_serving{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
-      number('Announce interval', 's', 'What clients are told now; it grows under load.', [
+      number('Announce interval', 's', 'Interval currently sent to clients. It increases under load.', [
         `max by (skep_cluster) (skep_announce_interval_seconds{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
       line(
         'Announces',
         'reqps',
-        'Answered a second, by protocol.',
+        'Announces per second, by protocol.',
         [`sum(${rate('skep_udp_events_total', 'event="announces"')})`, 'UDP'],
         [`sum(${rate('skep_http_events_total', 'event="announces"')})`, 'HTTP'],
       ),
-      line('Announces by replica', 'reqps', 'Shows how evenly the balancer spreads them.', [
+      line('Announces by replica', 'reqps', 'Shows how evenly the load balancer distributes announces.', [
         `sum by (pod) (${rate('skep_udp_events_total', 'event="announces"')} + ${rate('skep_http_events_total', 'event="announces"')})`,
         '{{pod}}',
       ]),
       line(
-        'Not answered as asked',
+        'Failed requests',
         'reqps',
-        'Errors, drops of the kernel, and requests that waited in vain.',
+        'Errors, kernel drops and timed-out requests.',
         [
           `sum by (event) (${rate('skep_udp_events_total', 'event=~"errors|late|waiting_late|parked_full|socket_drops|send_dropped"')})`,
           'UDP {{event}}',
@@ -64,8 +64,8 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
       line(
         'Waiting',
         'none',
-        'Announces that wait for a majority, and requests that wait for a leader.',
-        [`sum by (pod) (skep_parked_requests{${SELECTOR}})`, '{{pod}} majority'],
+        'Announces waiting for a Raft commit, and requests waiting for a leader.',
+        [`sum by (pod) (skep_parked_requests{${SELECTOR}})`, '{{pod}} commit'],
         [`sum by (pod) (skep_waiting_requests{${SELECTOR}})`, '{{pod}} leader'],
       ),
     ],
@@ -73,19 +73,19 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
   {
     title: 'Swarm table',
     panels: [
-      line('Torrents', 'none', 'The same on each replica but for a moment.', [
+      line('Torrents', 'none', 'Number of torrents. Replicas differ only by replication lag.', [
         `max by (skep_cluster) (skep_torrents{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
-      line('Peers', 'none', 'By family; a client seen on both counts in both.', [
+      line('Peers', 'none', 'Peers by address family. A dual-stack peer counts in both.', [
         `max by (skep_cluster, family) (skep_peers{${SELECTOR}})`,
         '{{skep_cluster}} {{family}}',
       ]),
-      line('Room used', 'percentunit', 'At 1 new peers are answered but not stored.', [
+      line('Table utilization', 'percentunit', 'At 100%, new peers get a response but are not stored.', [
         `max by (skep_cluster) (skep_peers{${SELECTOR}} / skep_peers_capacity{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
-      line('What happens to peers', 'ops', 'As the leader applies it.', [
+      line('Peer events', 'ops', 'Joins, leaves, completions and expirations per second.', [
         `max by (event) (${rate('skep_table_events_total', 'event=~"joins|leaves|completions|expired"')})`,
         '{{event}}',
       ]),
@@ -94,43 +94,40 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
   {
     title: 'Raft',
     panels: [
-      line('Leader', 'none', '1 for the replica that leads.', [
+      line('Leader', 'none', '1 for the current leader.', [
         `skep_role{${SELECTOR},role="leader"}`,
         '{{pod}}',
       ]),
-      line('Term', 'none', 'Each step is an election.', [
+      line('Term', 'none', 'The term increases with each election.', [
         `max by (skep_cluster) (skep_raft_term{${SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
-      line('Entries behind', 'none', 'Committed, but not applied yet.', [
+      line('Apply lag', 'none', 'Log entries that are committed but not yet applied.', [
         `skep_raft_commit_index{${SELECTOR}} - skep_raft_applied_index{${SELECTOR}}`,
         '{{pod}}',
       ]),
-      line('Sync of the log', 's', 'Mean time of a synced write; every new peer waits for it.', [
+      line('Log sync latency', 's', 'Mean duration of a synced log write. Every new peer waits for one.', [
         `${rate('skep_log_sync_seconds_total')} / ${rate('skep_log_syncs_total')}`,
         '{{pod}}',
       ]),
     ],
   },
   {
-    title: 'Machines',
+    title: 'Resources',
     panels: [
       line('Memory', 'bytes', 'Resident memory of each replica.', [
         `skep_memory_bytes{${SELECTOR},kind="resident"}`,
         '{{pod}}',
       ]),
-      line('Log on disk', 'bytes', 'Entries since the last snapshot.', [
+      line('Log size', 'bytes', 'Size of the log entries since the last snapshot.', [
         `skep_log_bytes{${SELECTOR}}`,
         '{{pod}}',
       ]),
-      line('Main thread late', 's', 'How late timers ran; high values mean a busy machine.', [
+      line('Event loop delay', 's', 'Timer delay on the main thread. High values indicate CPU saturation.', [
         `skep_event_loop_delay_seconds{${SELECTOR}}`,
         '{{pod}} {{quantile}}',
       ]),
-      line('Up since', 's', 'Falls to nothing at a restart.', [
-        `skep_uptime_seconds{${SELECTOR}}`,
-        '{{pod}}',
-      ]),
+      line('Uptime', 's', 'Resets to zero on restart.', [`skep_uptime_seconds{${SELECTOR}}`, '{{pod}}']),
     ],
   },
 ]

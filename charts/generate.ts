@@ -4,6 +4,7 @@
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
+import { VALUE_ALIASES } from '../operator/model/aliases.ts'
 import { kubeTools } from '../testing/tools/tools.ts'
 import { definitions } from './crd.ts'
 import { crdReference } from './crd-reference.ts'
@@ -35,6 +36,7 @@ export function plainFiles(): Files {
   )
   files.set('charts/skep/README.md', readme(values, readFileSync(join(ROOT, 'charts/README.in.md'), 'utf8')))
   files.set('charts/skep/files/dashboard.json', `${JSON.stringify(dashboard(), null, 2)}\n`)
+  files.set('charts/skep/files/deprecated-values.json', `${JSON.stringify(VALUE_ALIASES, null, 2)}\n`)
   return files
 }
 
@@ -78,13 +80,12 @@ if (import.meta.main) {
   const tools = await kubeTools()
   if (!check) write(plainFiles())
   const wrong = check ? differing(plainFiles()) : []
-  if (tools.kind === 'missing')
-    console.log(`manifests/base and manifests/samples: left alone, ${tools.reason}`)
+  if (tools.kind === 'missing') console.log(`skipped manifests/base and manifests/samples: ${tools.reason}`)
   else {
     const rendered = await renderedFiles(tools.tools.helm4)
     if (check) wrong.push(...differing(rendered, RENDERED))
     else write(rendered, RENDERED)
   }
-  for (const path of wrong) console.log(`differs: ${path}; npm run manifests writes it`)
+  for (const path of wrong) console.log(`${path} is out of date; run npm run manifests`)
   process.exitCode = wrong.length === 0 ? 0 : 1
 }

@@ -38,7 +38,7 @@ export function readTypes(text: string): ReadonlyMap<string, Shape> {
  */
 export function fieldsOf(types: ReadonlyMap<string, Shape>, name: string): readonly Field[] {
   const shape = types.get(name)
-  if (shape?.kind !== 'object') throw new Error(`${name} is no object type of types.ts`)
+  if (shape?.kind !== 'object') throw new Error(`${name} is not an object type in types.ts`)
   return shape.fields.flatMap((f) =>
     f.name === '&' && f.shape.kind === 'named' ? fieldsOf(types, f.shape.name) : [f],
   )
@@ -154,6 +154,8 @@ class Reader {
   #fail(): never {
     const at = this.#tokens[Math.max(0, this.#next - 1)]?.at ?? this.#text.length
     const line = this.#text.slice(0, at).split('\n').length
-    throw new Error(`operator/model/types.ts:${line}: not understood near "${this.#peek() ?? 'the end'}"`)
+    throw new Error(
+      `operator/model/types.ts:${line}: syntax not supported near "${this.#peek() ?? 'the end'}"`,
+    )
   }
 }

@@ -2,6 +2,7 @@
 // of the TrackerCluster spec. Every value must have a `# --` description.
 
 import { parse } from 'yaml'
+import { VALUE_ALIASES } from '../operator/model/aliases.ts'
 import type { Schema } from './crd.ts'
 
 export type Value = { readonly path: readonly string[]; readonly words: string; readonly given: unknown }
@@ -16,7 +17,7 @@ const CONSTRAINTS: Readonly<Record<string, Schema>> = {
   'cluster.name': { maxLength: 50 },
   'agents.replicas': { minimum: 0, maximum: 1000 },
   'agents.storage.retention': { enum: ['Retain', 'Delete'] },
-  'tests.patienceSeconds': { minimum: 1, maximum: 600 },
+  'tests.timeoutSeconds': { minimum: 1, maximum: 600 },
   'tests.k6.scenario': { enum: ['steady', 'flash-crowd', 'churn', 'life', 'scrape-storm', 'abuse'] },
   'tests.k6.seconds': { minimum: 1, maximum: 86_400 },
 }
@@ -48,7 +49,7 @@ export function readValues(text: string): Value[] {
     const given = above.reduce<unknown>((at, name) => (at as Record<string, unknown>)?.[name], root)
     if (words !== null) values.push({ path: [...above], words, given })
     else if (!isInside(values, above) && !isBranch(given))
-      throw new Error(`values.yaml:${number + 1}: ${above.join('.')} has no sentence`)
+      throw new Error(`values.yaml:${number + 1}: ${above.join('.')} has no description`)
     words = null
   }
   return values
@@ -64,13 +65,16 @@ const isInside = (values: readonly Value[], path: readonly string[]): boolean =>
 export function valuesSchema(text: string, crd: Record<string, unknown>): Schema {
   const root: Schema = {
     $schema: 'http://json-schema.org/draft-07/schema#',
-    title: 'Values of the chart skep',
+    title: 'Values of the skep chart',
     ...closed({ global: { type: 'object' } }),
   }
   for (const value of readValues(text)) {
     const [first, second] = value.path
     if (first === 'cluster' && !CHART_ONLY_KEYS.includes(second!)) continue
     put(root, value.path, { description: value.words, ...shapeOf(value) })
+    for (const [old, now] of Object.entries(VALUE_ALIASES))
+      if (now === value.path.join('.'))
+        put(root, old.split('.'), { description: `Deprecated: use ${now}.`, ...shapeOf(value) })
   }
   const cluster = (root.properties as Record<string, Schema>).cluster!
   Object.assign(cluster.properties as Schema, specProperties(crd))
@@ -107,7 +111,7 @@ function specProperties(crd: Record<string, unknown>): Schema {
   // YAML parses an unquoted on or off as a boolean. The template converts it back to a string.
   spec.allowPrivate = { ...spec.allowPrivate, type: ['string', 'boolean', 'null'], enum: undefined }
   spec.allowPrivate = { ...spec.allowPrivate, enum: ['auto', 'on', 'off', true, false, null] }
-  spec.tickets = orFalse(spec.tickets!)
+  for (const field of ['passkeys', 'tickets']) spec[field] = orFalse(spec[field]!)
   for (const field of ['tls', 'replicaTls']) {
     const tls = spec[field]!.properties as Record<string, Schema>
     tls.mode = orFalse(tls.mode!)
@@ -148,6 +152,6 @@ export function readme(values: string, text: string): string {
   })
   return text.replace(
     '<!-- values -->',
-    ['| value | default | what for |', '| --- | --- | --- |', ...rows].join('\n'),
+    ['| Value | Default | Description |', '| --- | --- | --- |', ...rows].join('\n'),
   )
 }

@@ -1,7 +1,7 @@
-# Three trackers and two peer agents on one machine, to try them out: docker compose -f manifests/compose.yaml up --build
-# Two networks: the replicas speak to each other on `replicas`, where no peer is; `peers` has the trackers and those who announce to
-# them. There all replicas answer to the name `tracker`, by which the agents find them. Nothing is reached from outside: behind
-# Docker's own translation of addresses every peer would seem to be the bridge (docs/operations/docker.md).
+# A local demo with three trackers and two agents: docker compose -f manifests/compose.yaml up --build
+# The `replicas` network carries Raft traffic only. The `peers` network connects the agents to the trackers, which share the DNS
+# name `tracker`. No ports are published, because Docker's NAT would replace every peer's address with that of the bridge
+# (docs/operations/docker.md).
 #
 #   docker compose -f manifests/compose.yaml cp film.mkv agent-0:/data/files/
 #   docker compose -f manifests/compose.yaml exec agent-0 node skep.ts agent publish /data/files/film.mkv    # prints a magnet link
@@ -25,7 +25,7 @@ x-agent: &agent
   <<: *skep
   restart: unless-stopped
   command: [agent, --tracker=udp://tracker:6969/announce, --dht=off, --lsd=off]
-  # As variables, so that commands in the container know them, too.
+  # Set as environment variables so that commands run in the container also see them.
   environment:
     SKEP_AGENT_DATA_DIR: /data/agent
     SKEP_AGENT_DOWNLOAD_DIR: /data/files
@@ -33,7 +33,7 @@ x-agent: &agent
   networks: [peers]
 
 services:
-  # Makes the secret that the replicas share, once.
+  # Generates the replicas' shared network key on the first run.
   key:
     <<: *skep
     build: ..

@@ -38,7 +38,7 @@ export const act = async (world: World, observed: Observed, step: Step): Promise
   const writer = createWriter(world, observed.resource)
   switch (step.kind) {
     case 'none':
-    case 'record-birth':
+    case 'record-bootstrap':
     case 'record-recovery':
       return observed.resource
     case 'add-finalizer':
@@ -168,7 +168,7 @@ const setSize = async (writer: Writer, step: StepOf<'set-size'>): Promise<void> 
   const existing = await writer.world.api.get('StatefulSet', namespace, name)
   const now = (existing?.spec as { replicas?: number } | undefined)?.replicas
   if (existing === null || now !== step.from)
-    throw new ApiError(CONFLICT, `StatefulSet ${name} has ${now ?? 'no'} replicas, not ${step.from}`)
+    throw new ApiError(CONFLICT, `StatefulSet ${name} has ${now ?? 'no'} replicas, expected ${step.from}`)
   const desired = desiredOf(writer, step.decided)
   const config = desired.find((o) => o.kind === 'ConfigMap' && o.metadata.name === configName(name))!
   const set = desired.find((o) => o.kind === 'StatefulSet')!
@@ -206,7 +206,10 @@ const growClaim = async (writer: Writer, step: StepOf<'grow-claim'>): Promise<vo
   const { name, namespace } = writer.resource.metadata
   const existing = await writer.world.api.get('PersistentVolumeClaim', namespace, step.claim)
   if (existing === null || existing.metadata.uid !== step.uid)
-    throw new ApiError(CONFLICT, `PersistentVolumeClaim ${step.claim} is another one by now`)
+    throw new ApiError(
+      CONFLICT,
+      `PersistentVolumeClaim ${step.claim} was deleted or recreated (expected UID ${step.uid})`,
+    )
   const { storageClassName: className } = existing.spec as { storageClassName?: string }
   await writer.apply({
     apiVersion: 'v1',
@@ -261,14 +264,14 @@ const callMember = async (
 
 const assertDone = (pod: string, response: MemberResponse): void => {
   if (response.kind === 'done') return
-  const how = { later: 'not now', refused: 'refused', unknown: 'no answer' }[response.kind]
+  const how = { later: 'temporarily unavailable', refused: 'refused', unknown: 'no response' }[response.kind]
   throw new StepFailed(`${pod}: ${how}: ${response.sentence}`)
 }
 
 const memberAddress = ({ world, resource }: Writer, pod: string): MemberAddress => {
   const object = world.api.cached('Pod', resource.metadata.namespace, pod)
   const address = object === null ? null : addressOf(resource, object)
-  if (address === null) throw new StepFailed(`${pod} has no address any more`)
+  if (address === null) throw new StepFailed(`pod ${pod} no longer has an IP address`)
   return address
 }
 
@@ -276,11 +279,11 @@ const rotateKey = async (writer: Writer, step: StepOf<'rotate-key'>): Promise<vo
   const { world, resource } = writer
   const { namespace } = resource.metadata
   const secret = await world.api.get('Secret', namespace, step.secretName)
-  if (secret === null) throw new StepFailed(`Secret ${step.secretName} is gone`)
+  if (secret === null) throw new StepFailed(`Secret ${step.secretName} not found`)
   const { lines } = keysOf(secret, withDefaults(resource.spec, world.version).networkKey.key)
   const names = lines.map((line) => networkKeyName(line, hkdfSync))
   if (names.join() !== step.from.join())
-    throw new ApiError(CONFLICT, `Secret ${step.secretName} holds other keys by now`)
+    throw new ApiError(CONFLICT, `the keys in Secret ${step.secretName} changed during the rotation step`)
   const next = {
     add: { lines: [...lines, world.makeKey()], phase: 'Adding' },
     swap: { lines: [...lines.slice(-1), ...lines.slice(0, -1)], phase: 'Swapping' },
@@ -316,9 +319,9 @@ const runJob = async (writer: Writer, { purpose, ordinal }: StepOf<'run-job'>): 
 const restoreSource = ({ world, resource }: Writer): RestoreSource => {
   const { backup, claimName: claim, file } = resource.spec.restoreFrom ?? {}
   if (claim !== undefined) return { claimName: claim, ...(file === undefined ? {} : { file }) }
-  if (backup === undefined) throw new StepFailed('spec.restoreFrom names neither a backup nor a claim')
+  if (backup === undefined) throw new StepFailed('spec.restoreFrom sets neither backup nor claimName')
   const found = world.api.cached('TrackerBackup', resource.metadata.namespace, backup)
-  if (found === null) throw new StepFailed(`spec.restoreFrom.backup: there is no TrackerBackup ${backup}`)
+  if (found === null) throw new StepFailed(`spec.restoreFrom.backup: TrackerBackup ${backup} not found`)
   const taken = found as unknown as TrackerBackup
   const last = file ?? taken.status?.lastFile
   return { claimName: backupClaim(taken), ...(last === undefined ? {} : { file: last }) }

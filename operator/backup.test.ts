@@ -58,7 +58,7 @@ test('a one-time backup creates a claim and a Job once the cluster exists, and r
   const w = testWorld()
   put(w)
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(readyCondition(w), 'Unknown NoCluster: there is no TrackerCluster demo')
+  assert.equal(readyCondition(w), 'Unknown NoCluster: TrackerCluster demo not found')
   putCluster(w, {}, { clusterID: 'c', replicas: 3 })
   await reconcileBackup(w, 'ns', 'b')
   assert.deepEqual(
@@ -110,11 +110,11 @@ test('a scheduled backup creates a CronJob that tracks the cluster size, and rep
     'b-backup-1',
     'Failed',
     '2026-01-04T03:00:00Z',
-    'no replica gave its table: connection refused',
+    'backup failed on every replica: connection refused',
   )
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(readyCondition(w), 'False Failed: no replica gave its table: connection refused')
-  assert.match(status(w).lastFailure ?? '', /^2026-01-04T03:00:00Z: no replica/)
+  assert.equal(readyCondition(w), 'False Failed: backup failed on every replica: connection refused')
+  assert.match(status(w).lastFailure ?? '', /^2026-01-04T03:00:00Z: backup failed/)
 })
 
 test('backup files are named by time, and listing skips partial files and other clusters', () => {

@@ -179,9 +179,9 @@ const statusOf = (world: World, backup: TrackerBackup, orphan: boolean, runs: re
         ? {
             status: 'Unknown' as const,
             reason: 'NoCluster',
-            message: `there is no TrackerCluster ${backup.spec.clusterName}`,
+            message: `TrackerCluster ${backup.spec.clusterName} not found`,
           }
-        : { status: 'Unknown' as const, reason: 'Waiting', message: 'no snapshot was saved yet' }
+        : { status: 'Unknown' as const, reason: 'Waiting', message: 'no backup has completed yet' }
   const old = before.conditions?.find((c) => c.type === 'Ready')
   return {
     observedGeneration: backup.metadata.generation,

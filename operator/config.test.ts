@@ -27,7 +27,7 @@ test('--print-config shows the source of each value', () => {
 
 test('errors name the invalid option or value', () => {
   for (const [args, expected] of [
-    [['--workers', '65'], /--workers: must be a whole number from 1 to 64/],
+    [['--workers', '65'], /--workers: must be an integer from 1 to 64/],
     [['--metrics-port', 'x'], /--metrics-port/],
     [['--leader-elect=yes'], /--leader-elect: must be on or off/],
     [['--namespaces', 'Not_A_Name'], /Not_A_Name/],

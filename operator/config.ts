@@ -39,12 +39,12 @@ const integerInRange =
   (text: string): number => {
     const n = Number(text)
     if (!/^\d+$/.test(text) || n < min || n > max)
-      throw new UsageError(`must be a whole number from ${min} to ${max}, not "${text}"`)
+      throw new UsageError(`must be an integer from ${min} to ${max}, not "${text}"`)
     return n
   }
 const NAME = /^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/
 const name = (text: string): string => {
-  if (text !== '' && !NAME.test(text)) throw new UsageError(`"${text}" is no Kubernetes name`)
+  if (text !== '' && !NAME.test(text)) throw new UsageError(`"${text}" is not a valid Kubernetes name`)
   return text
 }
 const onOff = (text: string): boolean => {
@@ -57,7 +57,7 @@ export const FIELDS: readonly Field[] = [
     key: 'namespaces',
     flag: 'namespaces',
     value: 'names',
-    help: 'Namespaces looked after, with commas between them; none: all of the cluster.',
+    help: 'Comma-separated namespaces to watch. If empty, all namespaces are watched.',
     fallback: '',
     read: (text) =>
       text
@@ -71,7 +71,7 @@ export const FIELDS: readonly Field[] = [
     flag: 'leader-elect',
     value: 'on|off',
     bare: 'on',
-    help: 'Work only while holding a Lease, so that several operators can run.',
+    help: 'Use leader election, so that only one of several operator pods is active.',
     fallback: 'on',
     read: onOff,
   },
@@ -79,7 +79,7 @@ export const FIELDS: readonly Field[] = [
     key: 'lease',
     flag: 'lease',
     value: 'name',
-    help: 'Name of that Lease.',
+    help: 'Name of the leader election Lease.',
     fallback: 'skep-operator',
     read: name,
   },
@@ -87,7 +87,7 @@ export const FIELDS: readonly Field[] = [
     key: 'leaseNamespace',
     flag: 'lease-namespace',
     value: 'name',
-    help: 'Its namespace; none: that of the service account.',
+    help: "Namespace of the Lease. If empty, the service account's namespace is used.",
     fallback: '',
     read: name,
   },
@@ -95,7 +95,7 @@ export const FIELDS: readonly Field[] = [
     key: 'metricsPort',
     flag: 'metrics-port',
     value: 'port',
-    help: 'TCP port of /metrics, /livez and /readyz; 0: none.',
+    help: 'TCP port for /metrics, /livez and /readyz. 0 disables them.',
     fallback: '8080',
     read: integerInRange(0, 65535),
   },
@@ -103,7 +103,7 @@ export const FIELDS: readonly Field[] = [
     key: 'metricsHost',
     flag: 'metrics-host',
     value: 'address',
-    help: 'Address of that port.',
+    help: 'Address on which the metrics port listens.',
     fallback: '0.0.0.0',
     read: (text) => text,
   },
@@ -111,7 +111,7 @@ export const FIELDS: readonly Field[] = [
     key: 'workers',
     flag: 'workers',
     value: 'number',
-    help: 'Passes at once, 1 to 64; never two over one cluster.',
+    help: 'Maximum number of concurrent reconciles, from 1 to 64. A cluster is never reconciled concurrently.',
     fallback: '4',
     read: integerInRange(1, 64),
   },
@@ -119,7 +119,7 @@ export const FIELDS: readonly Field[] = [
     key: 'resyncSeconds',
     flag: 'resync-seconds',
     value: 'seconds',
-    help: 'Each resource gets a pass so often even if nothing happens, 10 to 86400.',
+    help: 'Maximum interval between reconciles of a resource, from 10 to 86400 seconds.',
     fallback: '300',
     read: integerInRange(10, 86_400),
   },
@@ -127,7 +127,7 @@ export const FIELDS: readonly Field[] = [
     key: 'imageRepository',
     flag: 'image-repository',
     value: 'name',
-    help: "Image, without its tag, of replicas whose TrackerCluster names none; as a rule the operator's own.",
+    help: "Image repository for TrackerClusters that do not set one. Usually the operator's own.",
     fallback: '',
     read: (text) => text,
   },
@@ -135,7 +135,7 @@ export const FIELDS: readonly Field[] = [
     key: 'logLevel',
     flag: 'log-level',
     value: 'level',
-    help: `Least serious line that is logged: ${LEVELS.join(', ')}.`,
+    help: `Minimum log level: ${LEVELS.join(', ')}.`,
     fallback: 'info',
     read: (text) => {
       if (!LEVELS.includes(text as Level)) throw new UsageError(`must be one of ${LEVELS.join(', ')}`)
@@ -155,7 +155,7 @@ export type Parsed = { readonly config: OperatorConfig; readonly print: string |
 export const readConfig = (args: readonly string[], environment: NodeJS.ProcessEnv): Parsed => {
   const command = newCommand(
     'skep operator',
-    'Runs tracker clusters on Kubernetes: looks after TrackerCluster, TorrentPolicy and TrackerBackup.',
+    'Runs the Kubernetes operator, which reconciles TrackerCluster, TorrentPolicy and TrackerBackup resources.',
   )
   for (const { flag, value, bare, help, fallback } of FIELDS)
     command.addOption(
@@ -164,7 +164,7 @@ export const readConfig = (args: readonly string[], environment: NodeJS.ProcessE
         `${help} Default: ${fallback === '' ? 'none' : fallback}. [${variableOf(flag)}]`,
       ),
     )
-  command.option('--print-config', 'Print all options with their values and sources, and end.')
+  command.option('--print-config', 'Print every option with its value and source, then exit.')
   command.parse([...args], { from: 'user' })
   const given = command.opts<Record<string, string | true>>()
   const lines: string[] = []

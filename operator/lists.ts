@@ -30,7 +30,7 @@ export type Lists = {
 }
 
 /** Cluster-wide settings that are also fields of the spec. */
-export type ManagedSettings = Required<Pick<TrackerClusterSpec, 'allowPrivate' | 'tickets'>>
+export type ManagedSettings = Required<Pick<TrackerClusterSpec, 'allowPrivate' | 'passkeys'>>
 
 const LISTS = { Allow: AccessList.ALLOW, Deny: AccessList.DENY, Networks: AccessList.NETWORKS } as const
 const PRIVATE = { auto: AllowPrivate.AUTO, on: AllowPrivate.ON, off: AllowPrivate.OFF } as const
@@ -70,14 +70,14 @@ export const liveLists = (clients: ControlClients): Lists => {
       const { settings } = await clients(at).getSettings({}, { timeoutMs })
       return {
         ...enumField('allowPrivate', PRIVATE, settings?.allowPrivate),
-        ...enumField('tickets', PASSKEY_MODES, settings?.tickets),
+        ...enumField('passkeys', PASSKEY_MODES, settings?.tickets),
       }
     },
-    async setSettings(at, { allowPrivate, tickets }) {
+    async setSettings(at, { allowPrivate, passkeys }) {
       await clients(at).changeSettings(
         {
           ...(allowPrivate === undefined ? {} : { allowPrivate: PRIVATE[allowPrivate] }),
-          ...(tickets === undefined ? {} : { tickets: PASSKEY_MODES[tickets] }),
+          ...(passkeys === undefined ? {} : { tickets: PASSKEY_MODES[passkeys] }),
         },
         { timeoutMs },
       )

@@ -63,7 +63,7 @@ const JOBS: Readonly<Record<string, () => Promise<(args: string[]) => Promise<nu
 
 async function operate(config: OperatorConfig): Promise<number> {
   const log = openLog(config.logLevel)
-  STANDARD_OUTPUT.again = (lines, why) => log('warn', 'lines of this log were lost', { lines, why })
+  STANDARD_OUTPUT.again = (lines, why) => log('warn', 'log lines were dropped', { lines, why })
   const stop = new AbortController()
   const why = onSignals(stop, log)
   let kube: Kube
@@ -72,7 +72,7 @@ async function operate(config: OperatorConfig): Promise<number> {
   } catch (error) {
     log(
       'error',
-      `the API server is not known: ${reasonOf(error)}; in a pod a service account names it, elsewhere KUBECONFIG or ~/.kube/config`,
+      `cannot locate the Kubernetes API server: ${reasonOf(error)}; use a service account in a pod, or KUBECONFIG or ~/.kube/config elsewhere`,
     )
     return UNAVAILABLE
   }
@@ -86,7 +86,7 @@ async function operate(config: OperatorConfig): Promise<number> {
       for (const key of keysToReconcile(kind, change, marks)) queue.add(key, REAL_CLOCK.nowMs())
       wake()
     },
-    onError: (message) => log('warn', 'a watch broke and is begun again', { reason: message }),
+    onError: (message) => log('warn', 'watch failed, restarting', { reason: message }),
   })
   const metrics = newMetrics(() => api.caches, queue.size)
   const server = await listen(config, api, metrics, log)
@@ -109,7 +109,7 @@ async function operate(config: OperatorConfig): Promise<number> {
       stop.signal,
       reconcilerOf(world, lists, metrics, log),
       (key, error, ms) =>
-        log(isConflict(error) ? 'debug' : 'warn', 'a pass failed', {
+        log(isConflict(error) ? 'debug' : 'warn', 'reconcile failed', {
           key,
           reason: reasonOf(error),
           again_ms: Math.round(ms),
@@ -157,14 +157,14 @@ const whileLeading = async (
   })
   const election = { namespace, lease: config.lease, identity }
   const end = await elect(kube, election, REAL_CLOCK, released.signal, (ours, holder) => {
-    log('info', ours ? 'holds the lease and works' : 'another operator works', {
+    log('info', ours ? 'acquired the leader lease' : 'another operator holds the leader lease', {
       holder,
       lease: config.lease,
     })
     if (ours) working ??= begin()
   })
   if (end === 'stopped') return OK
-  log('error', 'the lease is lost: this process ends, another operator goes on', { lease: config.lease })
+  log('error', 'lost the leader lease, exiting', { lease: config.lease })
   return FAILURE
 }
 
@@ -256,9 +256,9 @@ const listen = async (
         const stuck = api.caches.find((c) => c.idleMs() > STUCK_MS)
         return stuck === undefined
           ? ''
-          : `the watch of ${stuck.of.kind} is stuck for ${Math.round(stuck.idleMs() / 1000)} s`
+          : `the watch of ${stuck.of.kind} has been stalled for ${Math.round(stuck.idleMs() / 1000)} s`
       },
-      ready: () => (api.filled() ? '' : `still to be listed: ${api.awaits().join(', ')}`),
+      ready: () => (api.filled() ? '' : `waiting for caches to sync: ${api.awaits().join(', ')}`),
       metrics: metrics.text,
       metricsType: metrics.contentType,
     })
@@ -273,7 +273,7 @@ const listen = async (
  * immediately. Returns a getter for the stop reason.
  */
 const onSignals = (stop: AbortController, log: Log): (() => string) => {
-  let why = 'it has nothing to do any more'
+  let why = 'no work left'
   for (const signal of ['SIGTERM', 'SIGINT'] as const)
     process.on(signal, () => {
       if (stop.signal.aborted) process.exit(FAILURE)

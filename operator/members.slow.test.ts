@@ -97,7 +97,7 @@ test('reads status and changes lists and settings through a replica control API'
   await assert.rejects(members.status(at), /wrong token/)
   assert.equal((await members.promote(at, ['1'])).kind, 'refused')
   keys = []
-  await assert.rejects(members.status(at), /network key is not there/)
+  await assert.rejects(members.status(at), /network key is not available/)
   keys = [OLD]
 
   const response = await members.remove(at, '12345')

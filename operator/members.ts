@@ -60,7 +60,7 @@ const withToken = (tokens: () => readonly string[]): Interceptor => {
   let inUse = 0
   return (next) => async (request) => {
     const all = tokens()
-    if (all.length === 0) throw new ConnectError('the network key is not there', Code.Unauthenticated)
+    if (all.length === 0) throw new ConnectError('the network key is not available', Code.Unauthenticated)
     for (let tried = 1; ; tried++) {
       request.header.set('authorization', `Bearer ${all[inUse % all.length]}`)
       try {
@@ -114,9 +114,9 @@ const sidecarError = async ({ ip }: MemberAddress): Promise<string> => {
   try {
     const response = await fetch(url, { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) })
     const body = (await response.text()).trim().slice(0, MAX_MESSAGE_LENGTH)
-    return response.ok ? '' : body || `it answers ${response.status}`
+    return response.ok ? '' : body || `its health check returned HTTP ${response.status}`
   } catch {
-    return `nobody answers at port ${SIDECAR_PORT}`
+    return `no response on port ${SIDECAR_PORT}`
   }
 }
 

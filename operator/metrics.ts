@@ -43,26 +43,26 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
   collectDefaultMetrics({ register: registry })
   const reconcileDuration = new Histogram({
     name: 'skep_operator_reconcile_seconds',
-    help: 'Time of a pass over a resource.',
+    help: 'Duration of a reconcile, in seconds.',
     labelNames: ['kind', 'result'],
     buckets: [0.01, 0.05, 0.1, 0.5, 1, 2, 5, 10],
     registers,
   })
   const steps = new Counter({
     name: 'skep_operator_steps_total',
-    help: 'Steps carried out or tried, by kind.',
+    help: 'Steps attempted, by kind and result.',
     labelNames: ['cluster', 'step', 'result'],
     registers,
   })
   const repeatedSteps = new Counter({
     name: 'skep_operator_repeated_steps_total',
-    help: 'Steps chosen again without any change that could be seen.',
+    help: 'Steps repeated without any observable effect.',
     labelNames: ['cluster'],
     registers,
   })
   const writes = new Counter({
     name: 'skep_operator_status_writes_total',
-    help: 'Writes of status.',
+    help: 'Status updates written.',
     labelNames: ['cluster'],
     registers,
   })
@@ -74,13 +74,13 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
   })
   const size = new Gauge({
     name: 'skep_cluster_replicas',
-    help: 'Replicas of a TrackerCluster: wished, there, ready, voters.',
+    help: 'Replica counts of a TrackerCluster: desired, current, ready and voters.',
     labelNames: ['cluster', 'what'],
     registers,
   })
   const leader = new Gauge({
     name: 'skep_operator_leader',
-    help: '1 where this operator holds the lease and works.',
+    help: '1 if this operator holds the leader lease.',
     registers,
   })
   gauges(registers, caches, queued)
@@ -93,14 +93,14 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
       if (plan.step.kind !== 'none') steps.inc({ cluster, step: plan.step.kind, result })
       if (plan.step.kind !== 'none' && (plan.status.lastStep?.count ?? 0) > 1) repeatedSteps.inc({ cluster })
       setConditionGauges(condition, cluster, plan.conditions)
-      const { wishedReplicas, replicas, readyReplicas, voters } = plan.status
-      const counts = { wished: wishedReplicas, there: replicas, ready: readyReplicas, voters }
+      const { desiredReplicas, replicas, readyReplicas, voters } = plan.status
+      const counts = { desired: desiredReplicas, current: replicas, ready: readyReplicas, voters }
       for (const [what, n] of Object.entries(counts)) size.set({ cluster, what }, n ?? 0)
     },
     leading: (ours) => leader.set(ours ? 1 : 0),
     gone(cluster) {
       for (const type of CONDITIONS) condition.remove({ cluster, type })
-      for (const what of ['wished', 'there', 'ready', 'voters']) size.remove({ cluster, what })
+      for (const what of ['desired', 'current', 'ready', 'voters']) size.remove({ cluster, what })
     },
     text: () => registry.metrics(),
   }
@@ -125,7 +125,7 @@ const setConditionGauges = (
 const gauges = (registers: Registry[], caches: () => readonly Cache[], queued: () => number): void => {
   new Gauge({
     name: 'skep_operator_queue_keys',
-    help: 'Resources that are due or planned for a pass.',
+    help: 'Resources that are queued or scheduled for a reconcile.',
     registers,
     collect() {
       this.set(queued())
@@ -133,7 +133,7 @@ const gauges = (registers: Registry[], caches: () => readonly Cache[], queued: (
   })
   new Gauge({
     name: 'skep_operator_watch_age_seconds',
-    help: 'Time since the API server was last heard of, by watched kind.',
+    help: 'Seconds since the last message from the API server, by watched kind.',
     labelNames: ['kind'],
     registers,
     collect() {
@@ -146,7 +146,7 @@ const gauges = (registers: Registry[], caches: () => readonly Cache[], queued: (
   })
   new Counter({
     name: 'skep_operator_watch_errors_total',
-    help: 'Watches and lists that failed, by kind.',
+    help: 'Failed watch and list requests, by kind.',
     labelNames: ['kind'],
     registers,
     collect() {

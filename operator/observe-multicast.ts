@@ -46,7 +46,7 @@ export const observeMulticast = async (
     sidecars: await Promise.all(
       sidecars.map(async ({ ordinal, at }) => ({
         ordinal,
-        fault: at === null ? 'its pod has no address yet' : await world.members.sidecar(at),
+        fault: at === null ? 'its pod has no IP address yet' : await world.members.sidecar(at),
       })),
     ),
   }

@@ -101,7 +101,7 @@ export const observe = async (world: World, cluster: TrackerCluster): Promise<Ob
 
 const staleness = (world: World, memory: ClusterMemory): string | null => {
   const silent = world.api.silent()
-  if (silent !== null) return `${silent}: its watch is silent`
+  if (silent !== null) return `${silent} (its watch is stalled)`
   return memory.written.behind(world.api, world.nowMs())
 }
 
@@ -219,7 +219,7 @@ const readCertificates = async (
       if (purpose === 'tls') pinCertificate(memory, secret?.data?.['tls.crt'])
       const lacking = entriesOf(purpose).filter((entry) => (secret?.data?.[entry] ?? '') === '')
       const fault =
-        secret === null ? 'is not there' : lacking.length === 0 ? '' : `has no ${lacking.join(', ')}`
+        secret === null ? 'does not exist' : lacking.length === 0 ? '' : `has no ${lacking.join(', ')}`
       return { purpose, secretName, made, fault }
     }),
   )
@@ -255,7 +255,7 @@ const queryMembers = async (
       podUid: heard?.podUid ?? pod.uid,
       ageMs: heard?.report == null ? Number.POSITIVE_INFINITY : Math.max(0, world.nowMs() - heard.atMs),
       report: heard?.report ?? null,
-      error: heard?.error ?? 'it does not run',
+      error: heard?.error ?? 'the pod is not running',
     }
   })
   return Promise.all(queries)

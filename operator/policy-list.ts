@@ -24,7 +24,7 @@ export const desiredList = (
   const errors: string[] = []
   const take = (entry: string, where: string): void => {
     const hash = readInfoHash(entry)
-    if (hash === null) errors.push(`${where}: ${entry.slice(0, 60)} is not an info_hash`)
+    if (hash === null) errors.push(`${where}: ${entry.slice(0, 60)} is not a valid info hash`)
     else found.add(hash)
   }
   infoHashes.forEach((entry, i) => {
@@ -39,13 +39,13 @@ export const desiredList = (
     const more = errors.length > MAX_REPORTED_ERRORS ? ` and ${errors.length - MAX_REPORTED_ERRORS} more` : ''
     return {
       kind: 'fault',
-      message: `nothing is changed: ${errors.slice(0, MAX_REPORTED_ERRORS).join('; ')}${more}`,
+      message: `the list was not changed: ${errors.slice(0, MAX_REPORTED_ERRORS).join('; ')}${more}`,
     }
   }
   if (found.size === 0 && list === 'Allow')
     return {
       kind: 'fault',
-      message: 'an empty list of allowed torrents would refuse every torrent: delete the policy to allow all',
+      message: 'an empty allow list would reject every torrent: delete the policy to allow all torrents',
     }
   return { kind: 'list', hashes: [...found].sort() }
 }

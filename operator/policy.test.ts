@@ -65,7 +65,10 @@ test('writes the list to the leader, counts the replicas that have it, and disab
   putPods(w, 3)
   put(w, 'p', { infoHashes: [A], infoHashesFrom: { configMapName: 'more' } })
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.equal(readyCondition(w, 'p'), 'False NoConfigMap: there is no ConfigMap entry more')
+  assert.equal(
+    readyCondition(w, 'p'),
+    'False NoConfigMap: ConfigMap more or the requested entry was not found',
+  )
   w.server.create({
     apiVersion: 'v1',
     kind: 'ConfigMap',
@@ -73,13 +76,13 @@ test('writes the list to the leader, counts the replicas that have it, and disab
     data: { list: `# comment\n${B} # why\n` },
   })
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.equal(readyCondition(w, 'p'), 'False Spreading: 2 torrents, in force on 2 of 3 replicas')
+  assert.equal(readyCondition(w, 'p'), 'False Propagating: 2 torrents, applied on 2 of 3 replicas')
   linked = ['demo-0', 'demo-2']
   const { revision, entries } = statusOf(w, 'p')
   assert.deepEqual([revision, entries], [1, 2])
   lists.replace({ pod: 'demo-1' } as never, 'Deny', [A, B], 1)
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.equal(readyCondition(w, 'p'), 'True InForce: 2 torrents, in force on 3 of 3 replicas')
+  assert.equal(readyCondition(w, 'p'), 'True Applied: 2 torrents, applied on 3 of 3 replicas')
   asked.length = 0
   const { version } = { version: w.server.get('TorrentPolicy', 'ns', 'p')!.metadata.resourceVersion }
   await reconcilePolicy(w, lists, 'ns', 'p')
@@ -100,12 +103,15 @@ test('the older of two policies for a list wins, and the newer takes over when i
   w.now += 5000
   put(w, 'young', { infoHashes: [B] })
   for (const name of ['old', 'young']) await reconcilePolicy(w, lists, 'ns', name)
-  assert.match(readyCondition(w, 'old'), /^True InForce/)
-  assert.equal(readyCondition(w, 'young'), 'False Conflict: TorrentPolicy old is older and for the same list')
+  assert.match(readyCondition(w, 'old'), /^True Applied/)
+  assert.equal(
+    readyCondition(w, 'young'),
+    'False Conflict: the older TorrentPolicy old already manages this list',
+  )
   w.server.delete('TorrentPolicy', 'ns', 'old', {})
   for (const name of ['old', 'young']) await reconcilePolicy(w, lists, 'ns', name)
   assert.deepEqual(asked, ['demo-0 replace 1', 'demo-0 replace 1'], 'never off between')
-  assert.match(readyCondition(w, 'young'), /^True InForce/)
+  assert.match(readyCondition(w, 'young'), /^True Applied/)
 })
 
 test('a policy reports a missing cluster or leader, and can be deleted after its cluster is gone', async () => {
@@ -113,7 +119,7 @@ test('a policy reports a missing cluster or leader, and can be deleted after its
   const { lists, asked } = replicas(() => [])
   put(w, 'p', { infoHashes: [A] })
   await reconcilePolicy(w, lists, 'ns', 'p')
-  assert.equal(readyCondition(w, 'p'), 'False NoCluster: there is no TrackerCluster demo')
+  assert.equal(readyCondition(w, 'p'), 'False NoCluster: TrackerCluster demo not found')
   putCluster(w, {}, {})
   putPods(w, 1)
   await reconcilePolicy(w, lists, 'ns', 'p')
@@ -133,7 +139,7 @@ test('an invalid entry rejects the whole list, and the error names its location'
   assert.match(errorOf({ infoHashes: [A, 'nonsense'] }), /spec\.infoHashes\[1\]: nonsense/)
   assert.match(errorOf({}, { list: `${A}\nzz` }), /list line 2: zz/)
   assert.match(errorOf({ infoHashes: Array.from({ length: 9 }, () => 'x') }), /and 4 more$/)
-  assert.match(errorOf({ list: 'Allow' }), /would refuse every torrent/)
+  assert.match(errorOf({ list: 'Allow' }), /would reject every torrent/)
   assert.equal(errorOf({}), 'none')
   const magnet = `magnet:?xt=urn:btih:${A}&dn=x`
   assert.deepEqual(desiredList({ ...spec, infoHashes: [B, magnet, A.toUpperCase()] }, {}), {

@@ -79,23 +79,26 @@ const enforce = async (
     againMs,
     written: null,
   })
-  if (cluster === null) return notReady('NoCluster', `there is no TrackerCluster ${policy.spec.clusterName}`)
+  if (cluster === null) return notReady('NoCluster', `TrackerCluster ${policy.spec.clusterName} not found`)
   const all = world.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
   const preceding = precedingPolicy(policy, all)
   if (preceding !== null)
     return notReady(
       'Conflict',
-      `TorrentPolicy ${preceding.metadata.name} is older and for the same list`,
+      `the older TorrentPolicy ${preceding.metadata.name} already manages this list`,
       RESYNC_MS,
     )
   const texts = await textsOf(world, policy)
   if (texts === null)
-    return notReady('NoConfigMap', `there is no ConfigMap entry ${policy.spec.infoHashesFrom?.configMapName}`)
+    return notReady(
+      'NoConfigMap',
+      `ConfigMap ${policy.spec.infoHashesFrom?.configMapName} or the requested entry was not found`,
+    )
   const desired = desiredList(policy.spec, texts)
   if (desired.kind === 'fault') return notReady('InvalidSpec', desired.message)
   const replicas = addressesOf(world, cluster)
   const leader = replicas.find((at) => at.pod === cluster.status?.leader)
-  if (leader === undefined) return notReady('NoLeader', 'no replica leads that could change the list')
+  if (leader === undefined) return notReady('NoLeader', 'cannot update the list: the cluster has no leader')
   if (cluster.spec.paused === true) return notReady('Paused', 'the cluster is paused')
   // Add the finalizer before changing the list, so that deleting the policy always cleans up.
   const written = finalizers.includes(POLICY_FINALIZER)
@@ -113,10 +116,10 @@ const enforce = async (
   return {
     said: {
       ok: complete,
-      reason: complete ? 'InForce' : 'Spreading',
-      message: `${counted(desired.hashes.length, 'torrent')}, in force on ${appliedText} replicas`,
+      reason: complete ? 'Applied' : 'Propagating',
+      message: `${counted(desired.hashes.length, 'torrent')}, applied on ${appliedText} replicas`,
     },
-    more: { entries: desired.hashes.length, revision, inForce: appliedText },
+    more: { entries: desired.hashes.length, revision, appliedReplicas: appliedText, inForce: appliedText },
     againMs: complete ? RESYNC_MS : RETRY_MS,
     written,
   }

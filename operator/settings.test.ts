@@ -8,7 +8,7 @@ import { syncSettings } from './settings.ts'
 import { putCluster, putPods, testWorld } from './world.case.ts'
 
 const leader = () => {
-  const settings: ManagedSettings = { allowPrivate: 'auto', tickets: 'optional' }
+  const settings: ManagedSettings = { allowPrivate: 'auto', passkeys: 'optional' }
   const asked: string[] = []
   let networks: ObservedAccessList = { active: true, revision: 7, hashes: ['00'.repeat(20)] }
   const lists: Pick<Lists, 'settings' | 'setSettings' | 'read' | 'replace'> = {
@@ -33,14 +33,14 @@ test('the passkey mode and denied networks are set from the spec once', async ()
   const { lists, asked } = leader()
   putCluster(
     w,
-    { tickets: 'required', denyNetworks: ['2001:db8::/32', '192.0.2.0/24', '192.0.2.0/24'] },
+    { passkeys: 'required', denyNetworks: ['2001:db8::/32', '192.0.2.0/24', '192.0.2.0/24'] },
     { leader: 'demo-1', term: 3 },
   )
   putPods(w, 2)
   await syncSettings(w, lists, 'ns', 'demo')
-  assert.equal(asked[0], 'demo-1 {"tickets":"required"}')
+  assert.equal(asked[0], 'demo-1 {"passkeys":"required"}')
   assert.match(asked[1]!, /^Networks 0000002020010db8[0]{24} 00000078[0]{20}ffffc0000200$/)
-  assert.ok(w.done.some((line) => line.includes('2 networks denied from now on')))
+  assert.ok(w.done.some((line) => line.includes('updated the deny list: 2 networks')))
   w.now += 120_000
   await syncSettings(w, lists, 'ns', 'demo')
   assert.equal(asked.length, 2)

@@ -32,9 +32,9 @@ export const syncSettings = async (
   const pod = replicasOf(world.api, resource).find((p) => p.metadata.name === status.leader)
   const at = pod === undefined ? null : addressOf(resource, pod)
   if (at === null) return
-  const { allowPrivate, tickets } = withDefaults(spec, world.version)
+  const { allowPrivate, passkeys } = withDefaults(spec, world.version)
   // Settings that the spec omits are left to `skep ctl settings`.
-  const desired = { allowPrivate, ...(tickets === undefined ? {} : { tickets }) }
+  const desired = { allowPrivate, ...(passkeys === undefined ? {} : { passkeys }) }
   const current = await lists.settings(at)
   const changed = (Object.keys(desired) as (keyof typeof desired)[]).filter(
     (key) => current[key] !== desired[key],
@@ -45,7 +45,7 @@ export const syncSettings = async (
       about: found,
       type: 'Normal',
       reason: 'SettingChanged',
-      message: `from now on ${changed.map((key) => `${key} is ${desired[key]}`).join(', ')}`,
+      message: `updated settings: ${changed.map((key) => `${key} is ${desired[key]}`).join(', ')}`,
     })
   }
   await syncDeniedNetworks(world, lists, at, found, spec.denyNetworks)
@@ -69,6 +69,6 @@ const syncDeniedNetworks = async (
   const seen = await lists.read(at, 'Networks')
   if (seen.hashes.join() === hashes.join()) return
   await lists.replace(at, 'Networks', hashes, seen.revision)
-  const message = `${counted(hashes.length, 'network')} denied from now on`
+  const message = `updated the deny list: ${counted(hashes.length, 'network')}`
   await world.api.event({ about, type: 'Normal', reason: 'SettingChanged', message })
 }

@@ -1,10 +1,10 @@
 apiVersion: v2
 name: skep
-description: A BitTorrent tracker cluster that survives losing a machine, and the operator that runs it
+description: A highly available BitTorrent tracker, replicated with Raft, and its Kubernetes operator
 type: application
 version: 0.4.0
 appVersion: 0.4.0
-# CEL with quantities in the custom resource definitions.
+# The CRDs use the CEL quantity library.
 kubeVersion: ">=1.30.0-0"
 keywords: [bittorrent, tracker, udp, raft, operator]
 annotations:
@@ -23,12 +23,12 @@ annotations:
       version: v1alpha1
       name: torrentpolicies.skep.dev
       displayName: Torrent policy
-      description: Lists of allowed and denied torrents, in force on each replica
+      description: An allow list or deny list of torrents, applied to every replica
     - kind: TrackerBackup
       version: v1alpha1
       name: trackerbackups.skep.dev
       displayName: Tracker backup
-      description: Snapshots of a cluster on a volume, once or by schedule
+      description: A one-time or scheduled backup of a cluster to a volume
   artifacthub.io/crdsExamples: |
     - apiVersion: skep.dev/v1alpha1
       kind: TrackerCluster

@@ -1,176 +1,176 @@
-# Values of the chart. Each has a sentence; values.schema.json refuses what is not here.
+# Default values of the chart. values.schema.json rejects unknown values.
 
-# -- Instead of the chart's name in names of objects.
+# -- Overrides the chart name in resource names.
 nameOverride: ""
-# -- Instead of the release's and the chart's name in names of objects.
+# -- Overrides the release and chart name in resource names.
 fullnameOverride: ""
-# -- Labels for all objects of the release.
+# -- Labels added to all resources of the release.
 commonLabels: {}
 
 image:
-  # -- Where the one image of operator and replicas is pulled from; there is none that everybody could pull, so it has to be named.
+  # -- Image repository for the operator and the replicas. Required, because no public image exists.
   repository: ""
-  # -- Its tag; empty: the chart's appVersion. Changing it rolls the cluster, followers first, leader last.
+  # -- Image tag. Defaults to the chart's appVersion. Changing it starts a rolling update: followers first, the leader last.
   tag: ""
-  # -- When it is pulled: Always, IfNotPresent or Never.
+  # -- Image pull policy: Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
-  # -- Names of Secrets with credentials for the registry.
+  # -- Names of Secrets with registry credentials.
   pullSecrets: []
 
 operator:
-  # -- Pods of the operator; one acts, the others take over when it is gone.
+  # -- Number of operator pods. One is active, and the others are on standby.
   replicas: 2
-  # -- cluster: it looks after all namespaces. namespace: only after operator.namespaces, with Roles instead of a ClusterRole.
+  # -- Either cluster (watch all namespaces) or namespace (watch only operator.namespaces, with Roles instead of a ClusterRole).
   scope: cluster
-  # -- With scope namespace: which ones; empty: that of the release.
+  # -- Namespaces to watch if scope is namespace. Defaults to the release namespace.
   namespaces: []
-  # -- Least serious line that is logged: debug, info, warn or error.
+  # -- Minimum log level: debug, info, warn or error.
   logLevel: info
-  # -- Port of /metrics, /livez and /readyz.
+  # -- Port for /metrics, /livez and /readyz.
   metricsPort: 8080
-  # -- Name of the Lease by which the acting pod is elected.
+  # -- Name of the leader election Lease.
   leaseName: skep-operator
-  # -- Further flags of `skep operator`.
+  # -- Additional flags for `skep operator`.
   extraArgs: []
-  # -- Requests and limits of its container.
+  # -- Resource requests and limits of the operator container.
   resources:
     requests:
       cpu: 50m
       memory: 160Mi
     limits:
       memory: 512Mi
-  # -- Labels for its pods.
+  # -- Labels for the operator pods.
   podLabels: {}
-  # -- Annotations for its pods.
+  # -- Annotations for the operator pods.
   podAnnotations: {}
-  # -- Nodes it may run on.
+  # -- Node selector for the operator pods.
   nodeSelector: {}
-  # -- Taints it bears.
+  # -- Tolerations for the operator pods.
   tolerations: []
-  # -- Affinity of its pods.
+  # -- Affinity rules for the operator pods.
   affinity: {}
-  # -- Priority class of its pods.
+  # -- PriorityClass of the operator pods.
   priorityClassName: ""
 
 serviceAccount:
-  # -- Make a ServiceAccount for the operator.
+  # -- Create a ServiceAccount for the operator.
   create: true
-  # -- Its name; empty: that of the operator.
+  # -- Name of the ServiceAccount. Defaults to the operator's name.
   name: ""
-  # -- Annotations for it.
+  # -- Annotations for the ServiceAccount.
   annotations: {}
 
 rbac:
-  # -- Make the roles of the operator and bind them.
+  # -- Create the operator's roles and role bindings.
   create: true
-  # -- Names of the Secrets that the operator may read and change, such as skep-network-key and skep-tls; empty: any whose name it is told.
+  # -- Names of the Secrets that the operator may read and update, such as skep-network-key and skep-tls. If empty, it may access any Secret by name.
   secretNames: []
-  # -- Let people who may edit or view a namespace do so with TrackerClusters.
+  # -- Extend the built-in edit and view roles to Skep's custom resources.
   aggregate: true
 
 crds:
-  # -- Bring the custom resource definitions up to date before an upgrade, by a Job. Helm itself only installs them.
+  # -- Update the CRDs with a pre-upgrade Job. Helm itself installs CRDs but never upgrades them.
   upgrade: true
 
 cluster:
-  # -- Make a TrackerCluster with the release.
+  # -- Create a TrackerCluster as part of the release.
   create: true
-  # -- Its name; empty: that of the release.
+  # -- Name of the TrackerCluster. Defaults to the release's full name.
   name: ""
-  # -- Labels for it.
+  # -- Labels for the TrackerCluster.
   labels: {}
-  # -- Annotations for it.
+  # -- Annotations for the TrackerCluster.
   annotations: {}
-  # -- On uninstall delete the cluster first and wait until the operator has finished it, by a Job.
+  # -- On uninstall, run a Job that deletes the TrackerCluster and waits for the operator to finalize it.
   deleteFirst: true
-  # All that follows goes into spec of the TrackerCluster, every field of which may be given here: kubectl explain tc.spec
+  # The remaining values are copied to the TrackerCluster spec. Any spec field can be set here: kubectl explain tc.spec
 
-  # -- Pods that answer clients.
+  # -- Number of tracker pods.
   replicas: 3
-  # -- Peers with private addresses: auto (shown to private askers only), on or off.
+  # -- How to treat peers with private IP addresses: auto (return them only to clients with private addresses), on (allow) or off (reject).
   allowPrivate: auto
   services:
     udp:
-      # -- ClusterIP, NodePort or LoadBalancer.
+      # -- Service type: ClusterIP, NodePort or LoadBalancer.
       type: LoadBalancer
-      # -- Port of the nodes; empty: Kubernetes chooses.
+      # -- Node port. If unset, Kubernetes allocates one.
       nodePort: null
-      # -- Port of the Service.
+      # -- Service port.
       port: 6969
-      # -- Annotations for the Service; most load balancers are configured by these.
+      # -- Annotations for the Service, typically to configure the load balancer.
       annotations: {}
     http:
-      # -- ClusterIP, NodePort or LoadBalancer; ClusterIP is enough behind an Ingress or Gateway.
+      # -- Service type: ClusterIP, NodePort or LoadBalancer. ClusterIP is sufficient behind an Ingress or Gateway.
       type: LoadBalancer
-      # -- Port of the nodes; empty: Kubernetes chooses.
+      # -- Node port. If unset, Kubernetes allocates one.
       nodePort: null
-      # -- Port of the Service.
+      # -- Service port.
       port: 8168
       # -- Annotations for the Service.
       annotations: {}
-      # -- Networks of proxies whose X-Forwarded-For is believed; needed behind an Ingress or Gateway.
+      # -- CIDR ranges of proxies whose X-Forwarded-For header is trusted. Required behind an Ingress or Gateway.
       trustedProxies: []
     perReplica:
-      # -- A pair of Services of each replica's own, for announce URLs as tiers; the operator lets another replica answer there while theirs is gone. Of type LoadBalancer each is a load balancer.
+      # -- Create a UDP and an HTTP Service for each replica, for use as announce URL tiers. They fail over to another replica while theirs is down. With type LoadBalancer, each one is a separate load balancer.
       enabled: false
-      # -- Annotations for these; $(ORDINAL) is the replica's number, for host names and addresses.
+      # -- Annotations for the per-replica Services. $(ORDINAL) expands to the replica's ordinal, for host names and addresses.
       annotations: {}
   tls:
-    # -- off, optional (plain connections are answered, too) or required; empty: optional where a certificate is given, else off. Without one the operator makes its own.
+    # -- TLS for clients: off, optional (plaintext is also accepted) or required. Defaults to optional if a certificate is provided, otherwise off. Without a certificate, the operator issues one.
     mode: null
-    # -- Secret of type kubernetes.io/tls with the certificate for clients; see certManager for one that is made.
+    # -- Secret of type kubernetes.io/tls with the client-facing certificate. See certManager to have one issued.
     secretName: null
   replicaTls:
-    # -- Replicas know each other by certificates: off, optional (beside the network key) or required (instead of it); empty: optional where one is given, else off.
+    # -- Mutual TLS between replicas: off, optional (the network key is also accepted) or required. Defaults to optional if a certificate is provided, otherwise off.
     mode: null
-    # -- Secret with ca.crt, tls.crt and tls.key for all replicas; empty: the operator makes it.
+    # -- Secret with ca.crt, tls.crt and tls.key, shared by all replicas. If unset, the operator creates one.
     secretName: null
-  # -- Whether clients need a ticket: off, optional or required; empty: as `skep ctl settings` has it.
-  tickets: null
+  # -- Whether clients need a passkey: off, optional or required. If unset, the value set with `skep ctl settings` applies.
+  passkeys: null
   xdp:
-    # -- Network interface of the nodes at which announces are taken by AF_XDP, such as eth0; empty: off. It needs cluster.hostNetwork, and bypasses the nodes' firewall, connection tracking and NetworkPolicies.
+    # -- Node interface on which to serve UDP announces with AF_XDP, such as eth0. Disabled if unset. Requires cluster.hostNetwork, and bypasses the node's firewall, connection tracking and NetworkPolicies.
     interface: null
   multicast:
-    # -- Let clients on the nodes' link find the cluster and ask it without an address, by a sidecar beside each replica. It takes the nodes' network, and a node for each replica.
+    # -- Run a sidecar that lets clients on the nodes' local network discover and query the cluster by multicast. Uses host networking and requires one node per replica.
     enabled: false
-    # -- Network interface of the nodes, such as eth1; empty: that of the default route.
+    # -- Node interface for multicast, such as eth1. Defaults to the interface of the default route.
     interface: null
   storage:
-    # -- Size of the volume of each replica.
+    # -- Size of each replica's volume.
     size: 2Gi
-    # -- StorageClass of the volumes; empty: the default one.
+    # -- StorageClass of the volumes. If unset, the default StorageClass is used.
     className: null
-    # -- What becomes of volumes when the cluster is deleted or shrinks: Retain or Delete.
+    # -- Whether to Retain or Delete volumes when the cluster is deleted or scaled down.
     retention: Retain
 
 certManager:
-  # -- Issuer of cert-manager that makes and renews the certificate for clients, such as {name: letsencrypt, kind: ClusterIssuer}; empty: none.
+  # -- cert-manager issuer for the client-facing certificate, such as {name: letsencrypt, kind: ClusterIssuer}. Disabled if empty.
   issuerRef: {}
-  # -- Names in it; the Services' own are only for issuers that give them.
+  # -- DNS names for that certificate. Include Service names only if the issuer can sign them.
   dnsNames: []
-  # -- Issuer of the replicas' certificate, one that nobody else gets certificates from; empty: none.
+  # -- cert-manager issuer for the replicas' certificate. It must not issue certificates to anyone else. Disabled if empty.
   replicaIssuerRef: {}
 
 agents:
-  # -- Peer agents that download and seed, in pods beside the cluster, found by its trackers; 0: none.
+  # -- Number of agent pods (BitTorrent clients) that use this cluster as their tracker.
   replicas: 0
   storage:
-    # -- Size of the volume of each: files, and what it remembers.
+    # -- Size of each agent's volume, which holds its files and state.
     size: 20Gi
-    # -- StorageClass of the volumes; empty: the default one.
+    # -- StorageClass of the volumes. If empty, the default StorageClass is used.
     className: ""
-    # -- What becomes of the volumes when the release is deleted: Retain or Delete.
+    # -- Whether to Retain or Delete the volumes when the release is uninstalled.
     retention: Retain
-  # -- Announce URL of the cluster; empty: that of its Service, by https where cluster.tls.mode is required and the operator makes the certificate, else by UDP.
+  # -- Announce URL for the agents. Defaults to the cluster's Service: HTTPS if cluster.tls.mode is required and the operator issues the certificate, otherwise UDP.
   tracker: ""
-  # -- Secret whose entry client.key is a client key (`skep ctl keys add`), by which they are let in where tickets are required; empty: none.
+  # -- Secret whose client.key entry holds a client key (`skep ctl keys add`). Needed if passkeys are required.
   clientKeySecret: ""
   limits:
-    # -- Bytes a second that each takes from all its peers, such as 10MB; empty: no limit.
+    # -- Download rate limit of each agent in bytes per second, such as 10MB. Unlimited if empty.
     down: ""
-    # -- The same that it gives them.
+    # -- Upload rate limit of each agent in bytes per second. Unlimited if empty.
     up: ""
-  # -- Requests and limits of the container.
+  # -- Resource requests and limits of the agent container.
   resources:
     requests:
       cpu: 100m
@@ -179,79 +179,79 @@ agents:
       memory: 1Gi
 
 ingress:
-  # -- Lead HTTP announces through an Ingress.
+  # -- Create an Ingress for HTTP announces.
   enabled: false
-  # -- IngressClass.
+  # -- Name of the IngressClass.
   className: ""
   # -- Annotations for the Ingress.
   annotations: {}
   # -- Host names.
   hosts: []
-  # -- Paths that are led to the trackers, exactly; /stats and /metrics stay inside.
+  # -- Exact paths to route to the trackers. The default does not expose /stats or /metrics.
   paths: [/announce, /scrape]
-  # -- Secret with the certificate; empty: no TLS.
+  # -- Secret with the TLS certificate. If empty, the Ingress does not use TLS.
   tlsSecret: ""
 
 gateway:
-  # -- Lead HTTP announces through a Gateway, by an HTTPRoute.
+  # -- Create a Gateway API HTTPRoute for HTTP announces.
   enabled: false
-  # -- The Gateways, such as [{name: public, namespace: gateways}].
+  # -- Gateways to attach to, such as [{name: public, namespace: gateways}].
   parentRefs: []
   # -- Host names.
   hostnames: []
-  # -- Paths that are led to the trackers, exactly.
+  # -- Exact paths to route to the trackers.
   paths: [/announce, /scrape]
   # -- Annotations for the HTTPRoute.
   annotations: {}
 
 networkPolicy:
-  # -- Limit who may reach the operator, and the replicas' ports that are not for clients.
+  # -- Create NetworkPolicies that restrict access to the operator and to the replicas' internal ports.
   enabled: true
-  # -- Networks of the nodes, such as 10.0.0.0/16: replicas with hostNetwork or multicast speak from there. Name them before you turn either on or off.
+  # -- CIDR ranges of the nodes, such as 10.0.0.0/16. Replicas with hostNetwork or multicast connect from these addresses. Set this before you enable or disable either.
   nodes: []
-  # -- Peers that may read the operator's metrics, as in a NetworkPolicy; empty: all.
+  # -- NetworkPolicy peers that may scrape the operator's metrics. If empty, all sources are allowed.
   metricsFrom: []
-  # -- Peers that may announce, as in a NetworkPolicy; empty: all.
+  # -- NetworkPolicy peers that may announce. If empty, all sources are allowed.
   clientsFrom: []
 
 serviceMonitor:
-  # -- Let the Prometheus operator scrape operator and trackers.
+  # -- Create Prometheus Operator monitors for the operator and the trackers.
   enabled: false
-  # -- Time between scrapes.
+  # -- Scrape interval.
   interval: 30s
-  # -- Labels by which Prometheus finds it.
+  # -- Labels that Prometheus uses to select the monitors.
   labels: {}
 
 prometheusRule:
-  # -- Alerts for the Prometheus operator.
+  # -- Create a PrometheusRule with Skep's alerts.
   enabled: false
-  # -- Page that each alert's runbook is a section of.
+  # -- URL of the runbook page. Each alert links to a section of it.
   runbooks: docs/kubernetes/runbooks.md
-  # -- Labels by which Prometheus finds it.
+  # -- Labels that Prometheus uses to select the PrometheusRule.
   labels: {}
 
 dashboard:
-  # -- A Grafana dashboard in a ConfigMap, for Grafana's sidecar.
+  # -- Create a ConfigMap with a Grafana dashboard, for Grafana's dashboard sidecar.
   enabled: false
-  # -- Namespace of the ConfigMap; empty: that of the release.
+  # -- Namespace of the ConfigMap. Defaults to the release namespace.
   namespace: ""
-  # -- Labels by which the sidecar finds it.
+  # -- Labels that the sidecar uses to select the ConfigMap.
   labels:
     grafana_dashboard: "1"
-  # -- Annotations for it, such as the folder.
+  # -- Annotations for the ConfigMap, such as the Grafana folder.
   annotations: {}
 
 tests:
-  # -- How long `helm test` waits for each URL to answer, seconds.
-  patienceSeconds: 120
+  # -- Seconds that `helm test` waits for each announce URL to respond.
+  timeoutSeconds: 120
   k6:
-    # -- `helm test` also loads the cluster with k6, a program of its own that is pulled from `image` (docs/performance/k6.md).
+    # -- Also run a k6 load test in `helm test` (docs/performance/k6.md).
     enabled: false
-    # -- Image with k6, as its makers publish it.
+    # -- Official k6 image.
     image: grafana/k6:1.8.1
-    # -- Which scenario: steady, flash-crowd, churn, life, scrape-storm or abuse.
+    # -- Scenario to run: steady, flash-crowd, churn, life, scrape-storm or abuse.
     scenario: steady
-    # -- How long, seconds.
+    # -- Duration of the load test, in seconds.
     seconds: 60
-    # -- Announces a second, or what else the scenario is made of.
+    # -- Operations per second. For most scenarios, an operation is an announce.
     rate: 2000

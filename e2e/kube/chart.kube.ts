@@ -108,11 +108,14 @@ describe('by Helm', () => {
   test('a certificate is a Secret, made by the operator or by cert-manager; nothing is made while rendering', async () => {
     const spec = async (values: Record<string, string | boolean>): Promise<unknown> =>
       at(one(await objects(...set(values)), 'TrackerCluster'), 'spec')
-    const own = await spec({ 'cluster.tls.mode': 'required', 'cluster.tickets': 'off' })
-    assert.deepEqual([at(own, 'tls'), at(own, 'tickets')], [{ mode: 'required' }, 'off'])
+    const own = await spec({ 'cluster.tls.mode': 'required', 'cluster.passkeys': 'off' })
+    assert.deepEqual([at(own, 'tls'), at(own, 'passkeys')], [{ mode: 'required' }, 'off'])
     // As YAML reads a bare off.
-    const bare = await spec({ 'cluster.tls.mode': false, 'cluster.tickets': false })
-    assert.deepEqual([at(bare, 'tls'), at(bare, 'tickets')], [{ mode: 'off' }, 'off'])
+    assert.equal(at(await spec({ 'cluster.tickets': false }), 'tickets'), 'off')
+    for (const name of ['timeoutSeconds', 'patienceSeconds'])
+      assert.match(JSON.stringify(await objects(...set({ [`tests.${name}`]: 7 }))), /"--\w+=7"/)
+    const bare = await spec({ 'cluster.tls.mode': false, 'cluster.passkeys': false })
+    assert.deepEqual([at(bare, 'tls'), at(bare, 'passkeys')], [{ mode: 'off' }, 'off'])
     const all = await objects(
       ...set({ 'certManager.issuerRef.name': 'public', 'certManager.dnsNames[0]': 'tracker.example' }),
       ...set({ 'certManager.replicaIssuerRef.name': 'inner', 'cluster.name': 'hive' }),
@@ -144,23 +147,23 @@ describe('by Helm', () => {
       ['operator.namespaces[0]', 'a', /operator.scope/],
       ['ingress.enabled', true, /trustedProxies/],
       ['gateway.enabled', true, /trustedProxies/],
-      ['operator.scope=namespace,operator.namespaces[0]', 'other', /does not look after/],
+      ['operator.scope=namespace,operator.namespaces[0]', 'other', /does not watch the namespace/],
       ['serviceAccount.create', false, /serviceAccount.name/],
       ['certManager.issuerRef.name', 'a', /certManager.dnsNames/],
       ['cluster.tls.secretName=a,certManager.dnsNames[0]=b,certManager.issuerRef.name', 'c', /one of them/],
       [
         'certManager.dnsNames[0]=b,certManager.replicaIssuerRef.name=a,certManager.issuerRef.name',
         'a',
-        /another issuer/,
+        /must differ from issuerRef/,
       ],
-      ['agents.replicas=1,cluster.create', false, /agents announce to the cluster of this release/],
+      ['agents.replicas=1,cluster.create', false, /agents require this release's cluster/],
     ] as const)
       for (const helm of [helm4, helm3])
         await assert.rejects(render(helm, CHART, [...IMAGE, ...set({ [name]: value })]), words)
     for (const helm of [helm4, helm3])
       await assert.rejects(
         render(helm, CHART),
-        /image.repository is empty: there is no image.*docs\/kubernetes\/install.md/,
+        /image.repository is empty: no public Skep image.*docs\/kubernetes\/install.md/,
       )
   })
 
@@ -223,11 +226,11 @@ describe('by Helm', () => {
     })
     // Where everything is encrypted, and only known clients are let in.
     await assert.rejects(
-      objects(...set({ 'agents.replicas': 1, 'cluster.tickets': 'required' })),
+      objects(...set({ 'agents.replicas': 1, 'cluster.passkeys': 'required' })),
       /skep ctl keys add/,
     )
     const secure = await objects(
-      ...set({ 'agents.replicas': 1, 'cluster.tickets': 'required', 'agents.clientKeySecret': 'key' }),
+      ...set({ 'agents.replicas': 1, 'cluster.passkeys': 'required', 'agents.clientKeySecret': 'key' }),
       ...set({ 'cluster.tls.mode': 'required' }),
     )
     const pod = at(one(secure, 'StatefulSet'), 'spec.template.spec')
@@ -422,16 +425,23 @@ describe('by Helm', () => {
       await notes(...set({ 'cluster.services.http.type': 'ClusterIP' })),
       /http:\/\/skep-http.ns:8168\/announce/,
     )
-    assert.match(await notes(), /each a tier of its own/)
+    assert.match(await notes(), /each URL in its own tier/)
+    assert.doesNotMatch(await notes(), /deprecated/)
+    const old = set({ 'cluster.tickets': 'required', 'tests.patienceSeconds': 7 })
+    assert.match(
+      await notes(...old),
+      /Clients need a passkey.*cluster.tickets is deprecated.*Use cluster.passkeys.*Use tests.timeoutSeconds/s,
+    )
+    assert.doesNotMatch(await notes(...old, ...set({ 'cluster.passkeys': false })), /Clients need a passkey/)
     const own = await notes(...set({ 'cluster.services.perReplica.enabled': true, 'cluster.replicas': 2 }))
     for (const name of ['skep-udp-0', 'skep-udp-1', 'skep-http-0', 'skep-http-1'])
       assert.match(own, new RegExp(`get service ${name} `))
-    assert.match(await notes(...set({ 'cluster.create': false })), /no cluster yet/)
-    const closed = await notes(...set({ 'cluster.tls.mode': 'required', 'cluster.tickets': 'required' }))
+    assert.match(await notes(...set({ 'cluster.create': false })), /does not create a TrackerCluster/)
+    const closed = await notes(...set({ 'cluster.tls.mode': 'required', 'cluster.passkeys': 'required' }))
     assert.match(closed, /https:\/\/ADDRESS:8168[\s\S]*ctl tickets add/)
     assert.match(await notes(...set({ 'cluster.multicast.enabled': true })), /skep discover/)
     const xdp = set({ 'cluster.hostNetwork': true, 'cluster.xdp.interface': 'eth0' })
-    assert.match(await notes(...xdp), /at eth0 bypass their firewall/)
+    assert.match(await notes(...xdp), /interface eth0 bypass the node's firewall/)
     assert.doesNotMatch(await notes(), /skep discover/)
     assert.match(await notes(), /port-forward service\/skep-http 8168\s+http:\/\/localhost:8168\/app/)
     const paired = { 'cluster.tls.mode': 'optional', 'agents.replicas': 1 }

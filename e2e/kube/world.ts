@@ -31,7 +31,7 @@ export type ClusterStatus = {
   replicas?: number
   readyReplicas?: number
   voters?: number
-  wishedReplicas?: number
+  desiredReplicas?: number
   announcesPerSecond?: number
   version?: string
   members?: Member[]

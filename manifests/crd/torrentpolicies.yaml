@@ -34,19 +34,20 @@ spec:
           type: integer
           jsonPath: .status.entries
           description: Torrents in the list
-        - name: In force
+        - name: Applied
           type: string
-          jsonPath: .status.inForce
-          description: On how many replicas
+          jsonPath: .status.appliedReplicas
+          description: Replicas that have applied the list
         - name: Age
           type: date
           jsonPath: .metadata.creationTimestamp
-          description: Since it was made
+          description: Time since creation
       subresources:
         status: {}
       schema:
         openAPIV3Schema:
-          description: "Lists of torrents kept in Git: allowed or denied, in force on each replica."
+          description: An allow list or deny list of torrents that the operator applies to every replica of a
+            TrackerCluster.
           type: object
           required:
             - spec
@@ -60,7 +61,7 @@ spec:
             metadata:
               type: object
             spec:
-              description: The list as it should be.
+              description: Desired contents of the list.
               type: object
               required:
                 - clusterName
@@ -73,7 +74,7 @@ spec:
                   maxLength: 253
                   x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: spec.clusterName is fixed
+                      message: spec.clusterName is immutable
                 list:
                   description: "List type: Allow (only the listed torrents are tracked) or Deny (the listed torrents are
                     rejected). A cluster can have one policy of each type. Immutable."
@@ -83,7 +84,7 @@ spec:
                     - Deny
                   x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: spec.list is fixed
+                      message: spec.list is immutable
                 infoHashes:
                   description: Info hashes in hexadecimal or base32, or magnet links. At most 10000 entries. They are combined
                     with those from infoHashesFrom.
@@ -106,33 +107,36 @@ spec:
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                     key:
-                      description: "Only this entry. Default: all."
+                      description: Entry of the ConfigMap to read. Defaults to all entries.
                       type: string
                       maxLength: 253
               x-kubernetes-validations:
                 - rule: has(self.infoHashes) || has(self.infoHashesFrom)
-                  message: "spec needs infoHashes or infoHashesFrom; infoHashes: [] is an empty list"
+                  message: "spec requires infoHashes or infoHashesFrom; use infoHashes: [] for an empty list"
             status:
-              description: The list as the replicas have it.
+              description: Most recently observed state of the list.
               type: object
               properties:
                 observedGeneration:
-                  description: The generation of the resource that this was written for.
+                  description: The metadata.generation that this status is based on.
                   type: integer
                   format: int64
                 entries:
-                  description: Torrents in the list.
+                  description: Number of torrents in the list.
                   type: integer
                   format: int64
                 revision:
-                  description: Revision that the cluster gave to the list.
+                  description: Revision that the cluster assigned to the list.
                   type: integer
                   format: int64
+                appliedReplicas:
+                  description: Number of replicas that have applied the list, such as "3 of 3".
+                  type: string
                 inForce:
-                  description: On how many replicas the list is in force, such as "3 of 3".
+                  description: "Deprecated: use appliedReplicas, which has the same value."
                   type: string
                 conditions:
-                  description: How it stands, each with a reason and a sentence.
+                  description: Current conditions of the resource.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
@@ -147,7 +151,7 @@ spec:
                       - observedGeneration
                     properties:
                       type:
-                        description: Of which kind it is.
+                        description: Type of the condition.
                         type: string
                       status:
                         description: True, False or Unknown.
@@ -166,6 +170,6 @@ spec:
                         description: Time at which the condition's status last changed, in RFC 3339 format.
                         type: string
                       observedGeneration:
-                        description: The generation of the resource that this was written for.
+                        description: The metadata.generation that this status is based on.
                         type: integer
                         format: int64

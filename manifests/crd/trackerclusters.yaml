@@ -25,35 +25,35 @@ spec:
         - name: Ready
           type: string
           jsonPath: .status.conditions[?(@.type=="Ready")].status
-          description: Clients are answered by as many replicas as asked for
+          description: Whether the cluster is serving clients
         - name: Leader
           type: string
           jsonPath: .status.leader
-          description: The pod that leads
+          description: Pod of the Raft leader
         - name: Term
           type: integer
           jsonPath: .status.term
-          description: "Raft term: how many elections there were"
+          description: Current Raft term
         - name: Voters
           type: integer
           jsonPath: .status.voters
-          description: Members that vote
+          description: Number of Raft voters
         - name: Replicas
           type: integer
           jsonPath: .status.readyReplicas
-          description: Pods that answer clients
+          description: Number of ready replicas
         - name: Announces/s
           type: number
           jsonPath: .status.announcesPerSecond
-          description: Announces answered a second
+          description: Announces per second
         - name: Age
           type: date
           jsonPath: .metadata.creationTimestamp
-          description: Since it was made
-        - name: Wished
+          description: Time since creation
+        - name: Desired
           type: integer
-          jsonPath: .status.wishedReplicas
-          description: Replicas that are aimed at
+          jsonPath: .status.desiredReplicas
+          description: Desired number of replicas
           priority: 1
         - name: Torrents
           type: integer
@@ -68,12 +68,12 @@ spec:
         - name: Version
           type: string
           jsonPath: .status.version
-          description: Oldest version that runs
+          description: Oldest running version
           priority: 1
         - name: Step
           type: string
           jsonPath: .status.lastStep.kind
-          description: What the operator did last
+          description: Most recent operator step
           priority: 1
       subresources:
         status: {}
@@ -95,7 +95,7 @@ spec:
             metadata:
               type: object
             spec:
-              description: The cluster as it should be. All of it may be left out.
+              description: Desired state of the cluster. All fields are optional.
               type: object
               properties:
                 replicas:
@@ -116,7 +116,7 @@ spec:
                   maximum: 7
                   x-kubernetes-validations:
                     - rule: self % 2 == 1
-                      message: "spec.maxVoters must be odd: one more than an odd number bears no more losses"
+                      message: "spec.maxVoters must be odd: an even number of voters adds no fault tolerance"
                 tolerateFailures:
                   description: Number of simultaneous replica failures that the cluster must tolerate, from 0 to 3. A value of n
                     requires at least 2n+1 replicas and voters. If unset, no minimum is enforced.
@@ -129,13 +129,13 @@ spec:
                   type: object
                   properties:
                     repository:
-                      description: "Where it is pulled from. Default: where the operator was."
+                      description: Image repository. Defaults to the operator's repository.
                       type: string
                     tag:
-                      description: "Its tag, the version. Default: the operator's own version."
+                      description: Image tag, which determines the version. Defaults to the operator's version.
                       type: string
                     pullPolicy:
-                      description: When it is pulled. Default IfNotPresent.
+                      description: Image pull policy. Defaults to IfNotPresent.
                       type: string
                       enum:
                         - Always
@@ -157,7 +157,8 @@ spec:
                   type: object
                   properties:
                     size:
-                      description: Of each volume; may grow where the class allows it, never shrink. Default 2Gi.
+                      description: Size of each replica's volume. It can be increased if the StorageClass allows volume expansion,
+                        but never decreased. Defaults to 2Gi.
                       type: string
                       default: 2Gi
                       pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
@@ -166,7 +167,7 @@ spec:
                         - rule: quantity(self).compareTo(quantity('256Mi')) >= 0
                           message: spec.storage.size must be at least 256Mi
                     className:
-                      description: "StorageClass of the volumes; fixed. Default: the Kubernetes cluster's default class."
+                      description: StorageClass of the volumes. Immutable. Defaults to the default StorageClass.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
@@ -183,18 +184,18 @@ spec:
                     retention: Retain
                   x-kubernetes-validations:
                     - rule: quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0
-                      message: "spec.storage.size must not shrink: volumes cannot"
+                      message: "spec.storage.size cannot be decreased: volumes cannot shrink"
                       fieldPath: .size
                     - rule: has(self.className) == has(oldSelf.className) && (!has(self.className) || self.className ==
                         oldSelf.className)
-                      message: "spec.storage.className is fixed: volumes cannot move; back up, and restore into a new cluster"
+                      message: "spec.storage.className is immutable: back up, and restore into a new cluster"
                       fieldPath: .className
                 services:
                   description: Services through which clients reach the cluster. UDP and HTTP have separate Services.
                   type: object
                   properties:
                     udp:
-                      description: The Service for UDP (BEP 15).
+                      description: Service for UDP (BEP 15).
                       type: object
                       properties:
                         type:
@@ -226,7 +227,7 @@ spec:
                             - Cluster
                           default: Local
                         loadBalancerClass:
-                          description: As in a Service; cannot be changed later.
+                          description: Load balancer class of the Service. Kubernetes does not allow changing it later.
                           type: string
                         loadBalancerSourceRanges:
                           description: Client networks that the load balancer admits, in CIDR notation, if it supports this. By default
@@ -239,7 +240,7 @@ spec:
                             maxLength: 50
                           maxItems: 64
                         port:
-                          description: Port of the Service; with hostNetwork of the node. Default 6969.
+                          description: Port of the Service, and of the node if hostNetwork is set. Defaults to 6969.
                           type: integer
                           format: int32
                           default: 6969
@@ -251,10 +252,10 @@ spec:
                         port: 6969
                       x-kubernetes-validations:
                         - rule: "!has(self.nodePort) || self.type != 'ClusterIP'"
-                          message: "spec.services.udp.nodePort: a Service of type ClusterIP has none"
+                          message: spec.services.udp.nodePort cannot be set for a Service of type ClusterIP
                           fieldPath: .nodePort
                     http:
-                      description: "The Service for HTTP: announce, scrape, stats and metrics."
+                      description: "Service for HTTP: announce, scrape, stats and metrics."
                       type: object
                       properties:
                         type:
@@ -286,7 +287,7 @@ spec:
                             - Cluster
                           default: Local
                         loadBalancerClass:
-                          description: As in a Service; cannot be changed later.
+                          description: Load balancer class of the Service. Kubernetes does not allow changing it later.
                           type: string
                         loadBalancerSourceRanges:
                           description: Client networks that the load balancer admits, in CIDR notation, if it supports this. By default
@@ -299,7 +300,7 @@ spec:
                             maxLength: 50
                           maxItems: 64
                         port:
-                          description: Port of the Service; with hostNetwork of the node. Default 8168.
+                          description: Port of the Service, and of the node if hostNetwork is set. Defaults to 8168.
                           type: integer
                           format: int32
                           default: 8168
@@ -307,7 +308,7 @@ spec:
                           maximum: 65535
                           x-kubernetes-validations:
                             - rule: self != 5560 && self != 8169
-                              message: "spec.services.http.port: 5560 and 8169 are taken by the replicas themselves"
+                              message: "spec.services.http.port cannot be 5560 or 8169: the replicas use these ports internally"
                         trustedProxies:
                           description: Networks of proxies whose X-Forwarded-For header is trusted, in CIDR notation, such as the
                             Ingress controller's pod network. By default no proxy is trusted.
@@ -324,7 +325,7 @@ spec:
                         port: 8168
                       x-kubernetes-validations:
                         - rule: "!has(self.nodePort) || self.type != 'ClusterIP'"
-                          message: "spec.services.http.nodePort: a Service of type ClusterIP has none"
+                          message: spec.services.http.nodePort cannot be set for a Service of type ClusterIP
                           fieldPath: .nodePort
                     perReplica:
                       description: Additional Services that give each replica its own address, for use as announce URL tiers (BEP
@@ -371,7 +372,7 @@ spec:
                       maxLength: 15
                       x-kubernetes-validations:
                         - rule: self != 'lo'
-                          message: "spec.xdp.interface: lo reaches nobody but the node itself"
+                          message: "spec.xdp.interface cannot be lo: other hosts cannot reach the loopback interface"
                 multicast:
                   description: Lets clients on the nodes' local network discover and query the cluster by multicast, without
                     knowing its address.
@@ -390,7 +391,7 @@ spec:
                       maxLength: 15
                       x-kubernetes-validations:
                         - rule: self != 'lo'
-                          message: "spec.multicast.interface: lo reaches nobody but the node itself"
+                          message: "spec.multicast.interface cannot be lo: other hosts cannot reach the loopback interface"
                     group:
                       description: "IPv4 multicast group and port. Each cluster on a network link needs its own. The IPv6 group is
                         ff15:: followed by the same four bytes. Defaults to 239.192.69.69:5556."
@@ -403,12 +404,12 @@ spec:
                       type: object
                       properties:
                         requests:
-                          description: "What the scheduler sets aside, such as memory: 128Mi."
+                          description: "Resource requests of the sidecar container, such as memory: 128Mi."
                           type: object
                           additionalProperties:
                             x-kubernetes-int-or-string: true
                         limits:
-                          description: What it may take at most.
+                          description: Resource limits of the sidecar container.
                           type: object
                           additionalProperties:
                             x-kubernetes-int-or-string: true
@@ -421,12 +422,12 @@ spec:
                   type: object
                   properties:
                     secretName:
-                      description: "A Secret of the same namespace. Default: one is made, <name>-network-key."
+                      description: Name of a Secret in the same namespace. If unset, the operator creates <name>-network-key.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                     key:
-                      description: Which entry of the Secret. Default network.key.
+                      description: Entry of the Secret that holds the network key. Defaults to network.key.
                       type: string
                       maxLength: 253
                 tls:
@@ -465,11 +466,11 @@ spec:
                       default: false
                   x-kubernetes-validations:
                     - rule: "!has(self.secretName) || !has(self.dnsNames)"
-                      message: "spec.tls.dnsNames are for a certificate that the operator makes: leave them out, or
-                        spec.tls.secretName"
+                      message: spec.tls.dnsNames applies only to operator-issued certificates and cannot be combined with
+                        spec.tls.secretName
                       fieldPath: .dnsNames
                     - rule: "!self.hsts || (has(self.mode) ? self.mode != 'off' : has(self.secretName))"
-                      message: spec.tls.hsts would lock browsers out where spec.tls.mode is off
+                      message: "spec.tls.hsts requires TLS: it would lock browsers out while spec.tls.mode is off"
                       fieldPath: .hsts
                 replicaTls:
                   description: Mutual TLS between replicas, as an alternative to authentication with the network key.
@@ -492,10 +493,17 @@ spec:
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
-                tickets:
+                passkeys:
                   description: 'Whether clients need a passkey: "off" (passkeys are ignored), "optional" (an invalid passkey is
                     rejected) or "required". Quote "off", or YAML parses it as a boolean. If unset, the value
                     set with `skep ctl settings` applies, which is initially "off".'
+                  type: string
+                  enum:
+                    - "off"
+                    - optional
+                    - required
+                tickets:
+                  description: "Deprecated: use passkeys, which takes precedence."
                   type: string
                   enum:
                     - "off"
@@ -549,8 +557,9 @@ spec:
                     - rule: quantity(self).compareTo(quantity('16Mi')) >= 0
                       message: spec.memory must be at least 16Mi
                 allowPrivate:
-                  description: 'Peers with private addresses: auto (shown to private askers only), on (like any other) or off
-                    (refused). Write "on" and "off" in quotes, or YAML takes them for booleans. Default auto.'
+                  description: 'How to treat peers with private IP addresses: "auto" (return them only to clients that also have
+                    private addresses), "on" (treat them like any other peer) or "off" (reject them). Quote
+                    "on" and "off", or YAML parses them as booleans. Defaults to "auto".'
                   type: string
                   enum:
                     - auto
@@ -574,7 +583,7 @@ spec:
                   maxProperties: 64
                   x-kubernetes-validations:
                     - rule: self.all(name, name.matches('^[a-z][a-z0-9-]*$'))
-                      message: "spec.options: names are written as in skep tracker --help, without the dashes in front"
+                      message: spec.options keys must be option names from skep tracker --help-all, without the leading dashes
                     - rule: "!self.exists(name, name in ['name', 'id', 'host', 'udp-port', 'udp-interface', 'http-port',
                         'health-port', 'control-host', 'control-port', 'initial-members', 'join',
                         'peers-file', 'replica-port', 'replica-host', 'replica-address', 'learner',
@@ -583,7 +592,8 @@ spec:
                         'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts', 'replica-tls',
                         'replica-tls-port', 'replica-tls-cert', 'replica-tls-key', 'replica-tls-ca',
                         'allow-list', 'deny-list', 'trusted-proxies', 'config'])"
-                      message: spec.options names an option that the operator sets itself, mostly by a field of its own
+                      message: spec.options contains an option that the operator manages; most such options have their own spec
+                        field
                 purgeOnDelete:
                   description: Erase each replica's Raft log and snapshots from its volume when the TrackerCluster is deleted.
                     Defaults to false.
@@ -640,7 +650,7 @@ spec:
                       maximum: 86400
                   x-kubernetes-validations:
                     - rule: self.min <= self.max
-                      message: spec.autoscaling.min is above spec.autoscaling.max
+                      message: spec.autoscaling.min must not exceed spec.autoscaling.max
                       fieldPath: .min
                 resources:
                   description: Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory plus
@@ -648,12 +658,13 @@ spec:
                   type: object
                   properties:
                     requests:
-                      description: "What the scheduler sets aside, such as cpu: 2."
+                      description: "Resource requests of the tracker container, such as cpu: 2."
                       type: object
                       additionalProperties:
                         x-kubernetes-int-or-string: true
                     limits:
-                      description: What it may use at most; memory must be spec.memory and 256Mi at least.
+                      description: Resource limits of the tracker container. The memory limit must be at least spec.memory plus
+                        256Mi.
                       type: object
                       additionalProperties:
                         x-kubernetes-int-or-string: true
@@ -671,7 +682,9 @@ spec:
                         - "Off"
                       default: Preferred
                     zones:
-                      description: "Required: no two replicas in one zone; Preferred: if it can be; Off. Default Preferred."
+                      description: Spreads replicas evenly across zones (maxSkew 1), so a zone can hold several replicas. Required
+                        leaves a pod pending if it would exceed the skew, Preferred schedules it anyway, and
+                        Off disables spreading. Defaults to Preferred.
                       type: string
                       enum:
                         - Required
@@ -686,17 +699,17 @@ spec:
                   type: object
                   properties:
                     labels:
-                      description: Labels beside those of the operator.
+                      description: Additional labels for the pods.
                       type: object
                       additionalProperties:
                         type: string
                     annotations:
-                      description: Annotations beside those of the operator.
+                      description: Additional annotations for the pods.
                       type: object
                       additionalProperties:
                         type: string
                     nodeSelector:
-                      description: As in a pod.
+                      description: Copied to the field of the same name in the pod spec.
                       type: object
                       additionalProperties:
                         type: string
@@ -713,13 +726,14 @@ spec:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     priorityClassName:
-                      description: As in a pod.
+                      description: Copied to the field of the same name in the pod spec.
                       type: string
                     runtimeClassName:
-                      description: As in a pod.
+                      description: Copied to the field of the same name in the pod spec.
                       type: string
                     serviceAccountName:
-                      description: "As in a pod; replicas never call the Kubernetes API. Default: one is made."
+                      description: ServiceAccount of the pods. Replicas never call the Kubernetes API. If unset, the operator
+                        creates one.
                       type: string
                     terminationGracePeriodSeconds:
                       description: Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10.
@@ -742,7 +756,7 @@ spec:
                     drainSeconds: 5
                   x-kubernetes-validations:
                     - rule: self.terminationGracePeriodSeconds >= self.drainSeconds + 10
-                      message: spec.pod.terminationGracePeriodSeconds must be at least spec.pod.drainSeconds and 10
+                      message: spec.pod.terminationGracePeriodSeconds must be at least spec.pod.drainSeconds + 10
                       fieldPath: .terminationGracePeriodSeconds
                 paused:
                   description: Pause reconciliation. The operator only updates the status. Defaults to false.
@@ -753,7 +767,7 @@ spec:
                   type: boolean
                   default: false
                 rollout:
-                  description: How new versions and changed pods come in.
+                  description: Rolling update settings.
                   type: object
                   properties:
                     surge:
@@ -800,7 +814,7 @@ spec:
                       maxLength: 1024
                   x-kubernetes-validations:
                     - rule: has(self.backup) != has(self.claimName)
-                      message: spec.restoreFrom needs either backup or claimName
+                      message: spec.restoreFrom requires exactly one of backup and claimName
               default:
                 replicas: 3
                 maxVoters: 5
@@ -844,37 +858,39 @@ spec:
               x-kubernetes-validations:
                 - rule: "!has(self.tolerateFailures) || (has(self.autoscaling) ? self.autoscaling.min : self.replicas) >= 2 *
                     self.tolerateFailures + 1"
-                  message: "spec.replicas (with autoscaling: spec.autoscaling.min) must be at least twice spec.tolerateFailures
-                    and one"
+                  message: "spec.replicas (with autoscaling: spec.autoscaling.min) must be at least 2 * spec.tolerateFailures +
+                    1"
                   fieldPath: .tolerateFailures
                 - rule: "!has(self.tolerateFailures) || self.maxVoters >= 2 * self.tolerateFailures + 1"
-                  message: spec.maxVoters must be at least twice spec.tolerateFailures and one
+                  message: spec.maxVoters must be at least 2 * spec.tolerateFailures + 1
                   fieldPath: .maxVoters
                 - rule: "!self.hostNetwork || self.topologySpread.nodes != 'Off'"
-                  message: "spec.topologySpread.nodes cannot be Off with spec.hostNetwork: two replicas need the same ports"
+                  message: "spec.topologySpread.nodes cannot be Off with spec.hostNetwork: replicas on the same node would need
+                    the same ports"
                   fieldPath: .topologySpread.nodes
                 - rule: self.hostNetwork || !has(self.xdp) || !has(self.xdp.interface)
-                  message: "spec.xdp.interface needs spec.hostNetwork: what reaches a pod's own network has passed the node's
-                    stack already"
+                  message: "spec.xdp.interface requires spec.hostNetwork: traffic to a pod network has already passed through
+                    the node's network stack"
                   fieldPath: .xdp.interface
                 - rule: "!self.multicast.enabled || self.topologySpread.nodes != 'Off'"
-                  message: "spec.topologySpread.nodes cannot be Off with spec.multicast: two replicas need the same ports"
+                  message: "spec.topologySpread.nodes cannot be Off with spec.multicast: replicas on the same node would need
+                    the same ports"
                   fieldPath: .topologySpread.nodes
                 - rule: "!has(self.tls) || !has(self.tls.secretName) || !has(self.replicaTls) ||
                     !has(self.replicaTls.secretName) || self.tls.secretName != self.replicaTls.secretName"
-                  message: "spec.replicaTls.secretName must be another Secret than that of spec.tls: whoever has a certificate
-                    for clients would be a replica"
+                  message: "spec.replicaTls.secretName must differ from spec.tls.secretName: otherwise a client-facing
+                    certificate could authenticate as a replica"
                   fieldPath: .replicaTls.secretName
             status:
-              description: The cluster as the operator saw it last.
+              description: Most recently observed state of the cluster.
               type: object
               properties:
                 observedGeneration:
-                  description: The generation of the resource that this was written for.
+                  description: The metadata.generation that this status is based on.
                   type: integer
                   format: int64
                 conditions:
-                  description: How it stands, each with a reason and a sentence.
+                  description: Current conditions of the resource.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
@@ -889,7 +905,7 @@ spec:
                       - observedGeneration
                     properties:
                       type:
-                        description: Of which kind it is.
+                        description: Type of the condition.
                         type: string
                       status:
                         description: True, False or Unknown.
@@ -908,7 +924,7 @@ spec:
                         description: Time at which the condition's status last changed, in RFC 3339 format.
                         type: string
                       observedGeneration:
-                        description: The generation of the resource that this was written for.
+                        description: The metadata.generation that this status is based on.
                         type: integer
                         format: int64
                 clusterID:
@@ -919,7 +935,7 @@ spec:
                   description: Name of the pod that is the Raft leader. Absent if no leader is known.
                   type: string
                 term:
-                  description: "Raft term: how many elections there were."
+                  description: Current Raft term.
                   type: integer
                   format: int64
                 replicas:
@@ -927,36 +943,40 @@ spec:
                   type: integer
                   format: int64
                 readyReplicas:
-                  description: Pods that answer clients.
+                  description: Number of pods that are ready to serve clients.
                   type: integer
                   format: int64
                 voters:
-                  description: Members that vote; a majority of them must be there.
+                  description: Number of Raft voters. A majority of them forms a quorum.
+                  type: integer
+                  format: int64
+                desiredReplicas:
+                  description: Desired number of replicas. With autoscaling, the operator chooses it.
                   type: integer
                   format: int64
                 wishedReplicas:
-                  description: Desired number of replicas. With autoscaling, the operator chooses it.
+                  description: "Deprecated: use desiredReplicas, which has the same value."
                   type: integer
                   format: int64
                 selector:
                   description: Label selector for the pods. Used by the scale subresource.
                   type: string
                 announcesPerSecond:
-                  description: Announces that all replicas answer a second, of late.
+                  description: Recent announces per second, summed over all replicas.
                   type: number
                 torrents:
-                  description: Torrents in the swarm table.
+                  description: Number of torrents in the swarm table.
                   type: integer
                   format: int64
                 peers:
-                  description: Peers in the swarm table.
+                  description: Number of peers in the swarm table.
                   type: integer
                   format: int64
                 version:
                   description: Oldest version among the running replicas.
                   type: string
                 members:
-                  description: Each member, as Raft knows it.
+                  description: State of each replica and its Raft membership.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
@@ -975,7 +995,7 @@ spec:
                         description: Raft member ID. It is a decimal string because it may exceed the precision of a JSON number.
                         type: string
                       role:
-                        description: What it is in the Raft group.
+                        description: Role of the replica in the Raft group. Silent is the deprecated name of Unreachable.
                         type: string
                         enum:
                           - Leader
@@ -983,17 +1003,18 @@ spec:
                           - Learner
                           - Joining
                           - Removed
+                          - Unreachable
                           - Silent
                           - Stopped
                       ready:
-                        description: Whether it answers clients.
+                        description: True if the replica is ready to serve clients.
                         type: boolean
                       lag:
                         description: Number of log entries that the member is behind the leader. Absent if unknown.
                         type: integer
                         format: int64
                       version:
-                        description: Version that it runs.
+                        description: Skep version that the replica runs.
                         type: string
                       node:
                         description: Node of the pod.
@@ -1006,7 +1027,7 @@ spec:
                         description: Explanation of why the member is not healthy.
                         type: string
                 lastStep:
-                  description: What the operator did last, and why.
+                  description: The operator's most recent step and its reason.
                   type: object
                   required:
                     - kind
@@ -1020,10 +1041,10 @@ spec:
                       description: Kind of the step.
                       type: string
                     reason:
-                      description: One word, for programs.
+                      description: Machine-readable reason in CamelCase.
                       type: string
                     message:
-                      description: A sentence, for people.
+                      description: Human-readable details.
                       type: string
                     fingerprint:
                       description: Hash of the step and of the observed state in which it was chosen.
@@ -1036,7 +1057,7 @@ spec:
                       description: Time of the step, in RFC 3339 format.
                       type: string
                 autoscaling:
-                  description: What the load said lately.
+                  description: State of the autoscaler.
                   type: object
                   properties:
                     highSince:
@@ -1044,20 +1065,21 @@ spec:
                         is not.
                       type: string
                     lowSince:
-                      description: "Since when the load has been low, RFC 3339; absent: it is not."
+                      description: Time since which the load has been below the scale-down threshold (RFC 3339). Absent if it is
+                        not.
                       type: string
                     lastChange:
-                      description: When the number of replicas was last changed by load, RFC 3339.
+                      description: Time at which the autoscaler last changed the replica count (RFC 3339).
                       type: string
                 networkKey:
-                  description: How far a rotation of the network key is.
+                  description: Progress of the network key rotation.
                   type: object
                   properties:
                     rotation:
                       description: Value of the skep.dev/rotate-key annotation for the current or last rotation.
                       type: string
                     phase:
-                      description: How far it is.
+                      description: Current phase.
                       type: string
                       enum:
                         - Adding
@@ -1065,7 +1087,7 @@ spec:
                         - Dropping
                         - Done
                 recovery:
-                  description: How far a guided recovery is.
+                  description: Progress of the recovery from quorum loss.
                   type: object
                   required:
                     - phase
@@ -1074,7 +1096,7 @@ spec:
                     - message
                   properties:
                     phase:
-                      description: How far it is.
+                      description: Current phase.
                       type: string
                       enum:
                         - Stopping
@@ -1096,7 +1118,7 @@ spec:
                       type: integer
                       format: int64
                     message:
-                      description: A sentence, for people.
+                      description: Human-readable details.
                       type: string
                 surge:
                   description: True while an extra replica is running for a rolling update.
@@ -1110,10 +1132,10 @@ spec:
                     - since
                   properties:
                     reason:
-                      description: One word, for programs.
+                      description: Machine-readable reason in CamelCase.
                       type: string
                     since:
-                      description: Since when, RFC 3339.
+                      description: Start time (RFC 3339).
                       type: string
           x-kubernetes-validations:
             - rule: self.metadata.name.size() <= 50
@@ -1122,10 +1144,11 @@ spec:
               message: metadata.name must be lower-case letters, digits and hyphens, and begin with a letter
             - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) ||
                 quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) == 0"
-              message: "spec.memory is fixed at the birth of the cluster: back up, and restore into a new one"
+              message: "spec.memory is immutable after the cluster has bootstrapped: back up, and restore into a new
+                cluster"
               fieldPath: .spec.memory
             - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) || (has(self.spec.restoreFrom) ==
                 has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom ==
                 oldSelf.spec.restoreFrom))"
-              message: spec.restoreFrom is fixed at the birth of the cluster
+              message: spec.restoreFrom is immutable after the cluster has bootstrapped
               fieldPath: .spec.restoreFrom

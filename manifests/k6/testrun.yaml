@@ -1,6 +1,6 @@
-# Loads a tracker with k6 on Kubernetes, by k6-operator: kubectl apply -f testrun.yaml
-# A container of ours beside k6 speaks UDP for its scripts, and brings them along. Another scenario, target or rate:
-# localFile, TARGET, SECONDS and RATE. docs/performance/k6.md tells what they mean.
+# Load-tests a tracker on Kubernetes with k6-operator: kubectl apply -f testrun.yaml
+# Skep containers provide the scripts and a bridge that sends their UDP requests. To change the scenario, target, duration or
+# rate, edit localFile, TARGET, SECONDS and RATE. See docs/performance/k6.md.
 apiVersion: k6.io/v1alpha1
 kind: TestRun
 metadata:
@@ -20,7 +20,7 @@ spec:
         value: "60"
       - name: RATE
         value: "2000"
-    # One user for all containers: the address of the bridge is for nobody else.
+    # All containers run as one user, because only the owner can read the bridge's address file.
     securityContext:
       runAsNonRoot: true
       runAsUser: 10001
@@ -39,7 +39,7 @@ spec:
         volumeMounts:
           - name: k6
             mountPath: /k6
-      # Runs as long as k6 does.
+      # Sidecar that runs until k6 exits.
       - name: bridge
         image: registry.example/skep:0.4.0
         restartPolicy: Always

@@ -109,7 +109,7 @@ const startOptions = (s: ResolvedSpec): Record<string, unknown> => ({
   'allow-private': s.allowPrivate,
   // The passkey mode applies at bootstrap and is then stored in the log. It is omitted when off because older
   // versions reject the option.
-  ...(s.tickets === undefined || s.tickets === 'off' ? {} : { tickets: s.tickets }),
+  ...(s.passkeys === undefined || s.passkeys === 'off' ? {} : { tickets: s.passkeys }),
   ...(s.services.http.trustedProxies.length === 0
     ? {}
     : { 'trusted-proxies': s.services.http.trustedProxies }),

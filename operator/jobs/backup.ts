@@ -46,7 +46,7 @@ export async function backupRun(args: string[]): Promise<number> {
   })
   const { folder, cluster, replica = [], keep, 'control-port': port, 'network-key-file': key } = values
   if (folder === undefined || cluster === undefined || key === undefined || replica.length === 0)
-    return usage('backup-run', '--folder, --cluster, --network-key-file and --replica are needed')
+    return usage('backup-run', '--folder, --cluster, --network-key-file and --replica are required')
   const trust = values.ca === undefined ? [] : ['--ca', values.ca]
   mkdirSync(folder, { recursive: true })
   const name = fileName(cluster, Date.now())
@@ -74,14 +74,14 @@ export async function backupRun(args: string[]): Promise<number> {
     rmSync(part, { force: true })
     last = text.trim().split('\n').at(-1) ?? ''
   }
-  writeTerminationMessage(`no replica gave its table: ${last}`)
+  writeTerminationMessage(`backup failed on every replica: ${last}`)
   return FAILURE
 }
 
 const prune = (folder: string, cluster: string, keep: number): void => {
   for (const name of newestFirst(readdirSync(folder), cluster).slice(keep)) {
     rmSync(join(folder, name), { force: true })
-    process.stdout.write(`${name} is deleted: ${keep} newer ones are kept\n`)
+    process.stdout.write(`deleted ${name}: keeping the newest ${keep}`)
   }
 }
 
@@ -98,10 +98,10 @@ export async function restoreRun(args: string[]): Promise<number> {
   })
   const { folder, 'data-dir': dataDir, name, 'replica-address': address } = values
   if (folder === undefined || dataDir === undefined || name === undefined || address === undefined)
-    return usage('restore-run', '--folder, --data-dir, --name and --replica-address are needed')
+    return usage('restore-run', '--folder, --data-dir, --name and --replica-address are required')
   const file = values.file ?? newestFirst(readdirSync(folder), null)[0]
   if (file === undefined) {
-    writeTerminationMessage(`there is no file *${EXTENSION} on the volume of backups`)
+    writeTerminationMessage(`no *${EXTENSION} file found on the backup volume`)
     return FAILURE
   }
   const memberArgs = ['--data-dir', dataDir, '--name', name, '--replica-address', address]

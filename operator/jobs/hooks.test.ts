@@ -64,7 +64,7 @@ test('nothing is applied if any CRD belongs to another API group', async () => {
 test('a CRD that never becomes established fails the upgrade', async () => {
   const { hook, said } = fakeHook([{}])
   assert.equal(await applyDefinitions([definition('trackerclusters.skep.dev')], hook), 1)
-  assert.match(said.at(-1)!, /not served/)
+  assert.match(said.at(-1)!, /not established/)
 })
 
 const gone = new ApiError(404, 'not found')
@@ -74,7 +74,7 @@ test("deleting a cluster waits until it is gone and prints the operator's progre
   const { hook, asked, said } = fakeHook([{}, {}, busy, busy, gone])
   assert.equal(await deleteCluster('n', 't', hook), 0)
   assert.equal(asked[0]?.method, 'DELETE')
-  assert.deepEqual(said, ['waiting for the operator', 'volume data-t-0 is deleted', 'n/t is gone'])
+  assert.deepEqual(said, ['waiting for the operator', 'volume data-t-0 is deleted', 'n/t deleted'])
 })
 
 test('deleting a missing cluster succeeds, and a stuck deletion fails with a hint about finalizers', async () => {

@@ -34,7 +34,7 @@ const defaultDependencies = (): HookDependencies => ({
 export async function crdsCommand(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { folder: { type: 'string' } } })
   if (values.folder === undefined) {
-    complain('operator crds needs --folder')
+    complain('operator crds requires --folder')
     return USAGE
   }
   const { folder } = values
@@ -59,7 +59,7 @@ export async function applyDefinitions(
   for (const definition of definitions) {
     const { name } = definition.metadata
     if (definition.kind !== 'CustomResourceDefinition' || !name.endsWith(`.${GROUP}`)) {
-      say(`${name} is no definition of ${GROUP}: nothing is done`)
+      say(`${name} is not a CustomResourceDefinition of ${GROUP}: no changes were made`)
       return FAILURE
     }
   }
@@ -79,7 +79,7 @@ export async function applyDefinitions(
         established(await kube.ask({ method: 'GET', path })),
       ))
     ) {
-      say(`${name}: written, but not served after ${ESTABLISH_TIMEOUT_MS / 1000} s`)
+      say(`${name}: applied, but not established after ${ESTABLISH_TIMEOUT_MS / 1000} s`)
       return FAILURE
     }
     say(`${name}: up to date`)
@@ -95,7 +95,7 @@ const established = (definition: unknown): boolean =>
 export async function deleteClusterCommand(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { namespace: { type: 'string' }, name: { type: 'string' } } })
   if (values.namespace === undefined || values.name === undefined) {
-    complain('operator delete-cluster needs --namespace and --name')
+    complain('operator delete-cluster requires --namespace and --name')
     return USAGE
   }
   return await deleteCluster(values.namespace, values.name, defaultDependencies())
@@ -121,7 +121,7 @@ export async function deleteCluster(
       },
     )
   if ((await read('DELETE')) === null) {
-    say(`${namespace}/${name} is not there`)
+    say(`${namespace}/${name} not found`)
     return OK
   }
   let lastPrinted = ''
@@ -132,12 +132,12 @@ export async function deleteCluster(
     return left === null
   })
   if (gone) {
-    say(`${namespace}/${name} is gone`)
+    say(`${namespace}/${name} deleted`)
     return OK
   }
   say(
-    `${namespace}/${name} is still there after ${DELETE_TIMEOUT_MS / 1000} s: is the operator running? ` +
-      `Without it: kubectl -n ${namespace} patch tc ${name} --type=merge -p '{"metadata":{"finalizers":null}}'`,
+    `${namespace}/${name} still exists after ${DELETE_TIMEOUT_MS / 1000} s. Check that the operator is running. ` +
+      `To delete it without the operator: kubectl -n ${namespace} patch tc ${name} --type=merge -p '{"metadata":{"finalizers":null}}'`,
   )
   return FAILURE
 }

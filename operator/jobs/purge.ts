@@ -13,13 +13,13 @@ export async function purgeRun(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { 'data-dir': { type: 'string' } } })
   const folder = values['data-dir']
   if (folder === undefined) {
-    complain('operator purge-run needs --data-dir')
+    complain('operator purge-run requires --data-dir')
     return 64
   }
   for (const name of readdirSync(folder))
     if (!PRESERVED.includes(name)) {
       rmSync(join(folder, name), { recursive: true, force: true })
-      process.stdout.write(`${join(folder, name)} is deleted\n`)
+      process.stdout.write(`deleted ${join(folder, name)}\n`)
     }
   return 0
 }

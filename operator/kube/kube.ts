@@ -46,7 +46,7 @@ export const openKube = (): Kube => {
   const config = new KubeConfig()
   config.loadFromDefault()
   const cluster = config.getCurrentCluster()
-  if (cluster === null) throw new Error('no API server: neither a service account nor a kubeconfig is there')
+  if (cluster === null) throw new Error('no service account or kubeconfig found')
   return {
     server: cluster.server,
     namespace: ownNamespace(config),
@@ -75,14 +75,14 @@ export const linesOf = (stream: Readable, onLine: (line: string) => void): Promi
       const lines = (rest + piece).split('\n')
       rest = lines.pop()!
       if (rest.length > MAX_RESPONSE_BYTES)
-        stream.destroy(new Error(`a line of more than ${MAX_RESPONSE_BYTES} characters`))
+        stream.destroy(new Error(`a line of the response exceeds ${MAX_RESPONSE_BYTES} characters`))
       for (const line of lines) if (line !== '') onLine(line)
     })
     stream.on('end', () => {
       ended = true
     })
     const broken = (why: string, cause?: Error): void =>
-      reject(new ApiError(0, `the stream broke off: ${why}`, cause === undefined ? {} : { cause }))
+      reject(new ApiError(0, `the stream was interrupted: ${why}`, cause === undefined ? {} : { cause }))
     stream.on('error', (error) => broken(error.message, error))
     // `close` is always the last event.
     stream.on('close', () => (ended ? resolve() : broken('closed')))
@@ -121,7 +121,10 @@ const send = async (
     const make = url.protocol === 'http:' ? httpRequest : httpsRequest
     const outgoing = make(url, { ...options, ...(signal === undefined ? {} : { signal }) })
     // The timeout covers only the response headers, so it also applies to streams.
-    const timer = setTimeout(() => outgoing.destroy(new Error(`no answer in ${timeoutMs} ms`)), timeoutMs)
+    const timer = setTimeout(
+      () => outgoing.destroy(new Error(`no response within ${timeoutMs} ms`)),
+      timeoutMs,
+    )
     outgoing.on('error', (error) => {
       clearTimeout(timer)
       fail(error)
@@ -148,13 +151,16 @@ const enableKeepAlive = (agent: RequestOptions['agent']): void => {
 type RawResponse = { readonly code: number; readonly text: string }
 
 const readResponse = async (response: IncomingMessage): Promise<RawResponse> => {
-  const timer = setTimeout(() => response.destroy(new Error('the answer does not end')), REQUEST_TIMEOUT_MS)
+  const timer = setTimeout(
+    () => response.destroy(new Error('timed out reading the response body')),
+    REQUEST_TIMEOUT_MS,
+  )
   try {
     const pieces: Buffer[] = []
     let bytes = 0
     for await (const piece of response) {
       bytes += (piece as Buffer).length
-      if (bytes > MAX_RESPONSE_BYTES) throw new Error(`an answer of more than ${MAX_RESPONSE_BYTES} bytes`)
+      if (bytes > MAX_RESPONSE_BYTES) throw new Error(`the response exceeds ${MAX_RESPONSE_BYTES} bytes`)
       pieces.push(piece as Buffer)
     }
     return { code: response.statusCode ?? 0, text: Buffer.concat(pieces).toString('utf8') }

@@ -1,6 +1,7 @@
 // Applies defaults to a TrackerCluster spec. The CRD applies the same defaults; this covers older objects and
 // tests, and gives desired/ and plan/ a fully populated spec. Validation is in validate.ts.
 
+import { upgradeSpec } from './aliases.ts'
 import type { Decisions } from './steps.ts'
 import type {
   Autoscaling,
@@ -44,7 +45,7 @@ export type ResolvedSpec = Required<
     | 'replaceAfterSeconds'
   >
 > &
-  Pick<TrackerClusterSpec, 'tolerateFailures' | 'restoreFrom' | 'resources' | 'tickets' | 'denyNetworks'> & {
+  Pick<TrackerClusterSpec, 'tolerateFailures' | 'restoreFrom' | 'resources' | 'passkeys' | 'denyNetworks'> & {
     readonly image: RequiredExcept<Image>
     readonly storage: RequiredExcept<Storage, 'className'>
     readonly services: {
@@ -82,7 +83,10 @@ export const withRepository = <R extends Pick<TrackerCluster, 'spec'>>(resource:
 /**
  * Returns the spec with all defaults applied. `version` is the operator's version and the default image tag.
  */
-export const withDefaults = (spec: TrackerClusterSpec, version: string): ResolvedSpec => ({
+export const withDefaults = (spec: TrackerClusterSpec, version: string): ResolvedSpec =>
+  resolve(upgradeSpec(spec), version)
+
+const resolve = (spec: TrackerClusterSpec, version: string): ResolvedSpec => ({
   replicas: spec.replicas ?? 3,
   maxVoters: spec.maxVoters ?? 5,
   hostNetwork: spec.hostNetwork ?? false,
@@ -101,7 +105,7 @@ export const withDefaults = (spec: TrackerClusterSpec, version: string): Resolve
   ...(spec.tolerateFailures === undefined ? {} : { tolerateFailures: spec.tolerateFailures }),
   ...(spec.restoreFrom === undefined ? {} : { restoreFrom: spec.restoreFrom }),
   ...(spec.resources === undefined ? {} : { resources: spec.resources }),
-  ...(spec.tickets === undefined ? {} : { tickets: spec.tickets }),
+  ...(spec.passkeys === undefined ? {} : { passkeys: spec.passkeys }),
   ...(spec.denyNetworks === undefined ? {} : { denyNetworks: spec.denyNetworks }),
   image: {
     repository: spec.image?.repository ?? '',

@@ -43,7 +43,7 @@ export type Step =
       readonly decided: Decisions
     }
   /** Only writes the status, which records the ID of the newly bootstrapped cluster. */
-  | { readonly kind: 'record-birth'; readonly clusterID: string }
+  | { readonly kind: 'record-bootstrap'; readonly clusterID: string }
   /** Only writes the status, which records the recovery phase. */
   | { readonly kind: 'record-recovery'; readonly phase: string }
   /**

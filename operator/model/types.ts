@@ -94,6 +94,8 @@ export type TrackerClusterSpec = {
    * or "required". Quote "off", or YAML parses it as a boolean. If unset, the value set with `skep ctl
    * settings` applies, which is initially "off".
    */
+  readonly passkeys?: 'off' | 'optional' | 'required'
+  /** Deprecated: use passkeys, which takes precedence. */
   readonly tickets?: 'off' | 'optional' | 'required'
   /**
    * Client networks that the tracker does not serve, in CIDR notation such as 192.0.2.0/24. At most 1000
@@ -431,6 +433,8 @@ export type TrackerClusterStatus = {
   readonly readyReplicas?: number
   readonly voters?: number
   /** Desired number of replicas. With autoscaling, the operator chooses it. */
+  readonly desiredReplicas?: number
+  /** Deprecated: use desiredReplicas, which has the same value. */
   readonly wishedReplicas?: number
   /** Label selector for the pods. Used by the scale subresource. */
   readonly selector?: string
@@ -470,7 +474,8 @@ export type MemberState = {
   readonly name: string
   /** Raft member ID. It is a decimal string because it may exceed the precision of a JSON number. */
   readonly id?: string
-  readonly role: 'Leader' | 'Voter' | 'Learner' | 'Joining' | 'Removed' | 'Silent' | 'Stopped'
+  /** Role of the replica in the Raft group. Silent is the deprecated name of Unreachable. */
+  readonly role: 'Leader' | 'Voter' | 'Learner' | 'Joining' | 'Removed' | 'Unreachable' | 'Silent' | 'Stopped'
   readonly ready: boolean
   /** Number of log entries that the member is behind the leader. Absent if unknown. */
   readonly lag?: number
@@ -535,6 +540,8 @@ export type TorrentPolicy = {
     readonly entries?: number
     readonly revision?: number
     /** Number of replicas that have applied the list, such as "3 of 3". */
+    readonly appliedReplicas?: string
+    /** Deprecated: use appliedReplicas, which has the same value. */
     readonly inForce?: string
     readonly conditions?: readonly Condition[]
   }

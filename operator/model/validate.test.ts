@@ -26,7 +26,7 @@ test('the image repository defaults to that of the operator, and validation fail
   assert.deepEqual(resource(own).spec, own)
   const [error] = validate(bare({}))
   assert.equal(error?.path, 'spec.image.repository')
-  assert.match(error.message, /docs\/kubernetes\/install\.md says how to build one/)
+  assert.match(error.message, /docs\/kubernetes\/install\.md to build one/)
 })
 
 test('validates the specs in testdata/validate.txt', async () => {

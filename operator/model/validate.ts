@@ -40,7 +40,7 @@ export const RESERVED_OPTIONS: Readonly<Record<string, string>> = {
   'purge-on-stop': 'spec.purgeOnDelete',
   memory: 'spec.memory',
   'allow-private': 'spec.allowPrivate',
-  tickets: 'spec.tickets',
+  tickets: 'spec.passkeys',
   'deny-networks': 'spec.denyNetworks',
   tls: 'spec.tls.mode',
   'tls-cert': 'spec.tls.secretName',
@@ -91,7 +91,7 @@ type Report = (path: string, message: string) => void
 
 const within = (report: Report, path: string, n: number, min: number, max: number): boolean => {
   if (Number.isInteger(n) && n >= min && n <= max) return true
-  report(path, `must be a whole number from ${min} to ${max}, not ${n}`)
+  report(path, `must be an integer from ${min} to ${max}, not ${n}`)
   return false
 }
 
@@ -106,12 +106,15 @@ const names = ({ metadata }: TrackerCluster, report: Report): void => {
 const sizes = (s: ResolvedSpec, report: Report): void => {
   within(report, 'spec.replicas', s.replicas, 1, LIMITS.replicas)
   if (within(report, 'spec.maxVoters', s.maxVoters, 1, LIMITS.maxVoters) && s.maxVoters % 2 === 0)
-    report('spec.maxVoters', `must be odd: ${s.maxVoters} voters bear no more losses than ${s.maxVoters - 1}`)
+    report(
+      'spec.maxVoters',
+      `must be odd: ${s.maxVoters} voters tolerate no more failures than ${s.maxVoters - 1}`,
+    )
   const { autoscaling: a, tolerateFailures: f } = s
   if (a !== null) {
     within(report, 'spec.autoscaling.min', a.min, 1, LIMITS.replicas)
     within(report, 'spec.autoscaling.max', a.max, 1, LIMITS.replicas)
-    if (a.min > a.max) report('spec.autoscaling.min', `${a.min} is above spec.autoscaling.max (${a.max})`)
+    if (a.min > a.max) report('spec.autoscaling.min', `${a.min} exceeds spec.autoscaling.max (${a.max})`)
     within(report, 'spec.autoscaling.announcesPerSecondPerReplica', a.announcesPerSecondPerReplica, 1, 1e8)
     within(report, 'spec.autoscaling.memoryPercent', a.memoryPercent, 1, 100)
     within(report, 'spec.autoscaling.upAfterSeconds', a.upAfterSeconds, 0, 86_400)
@@ -120,13 +123,9 @@ const sizes = (s: ResolvedSpec, report: Report): void => {
   if (f === undefined || !within(report, 'spec.tolerateFailures', f, 0, LIMITS.tolerateFailures)) return
   const required = 2 * f + 1
   const [path, min] = a === null ? ['spec.replicas', s.replicas] : ['spec.autoscaling.min', a.min]
-  if (min < required)
-    report(path, `must be at least ${required}: spec.tolerateFailures: ${f} asks for ${required} replicas`)
+  if (min < required) report(path, `must be at least ${required}, because spec.tolerateFailures is ${f}`)
   if (s.maxVoters < required)
-    report(
-      'spec.maxVoters',
-      `must be at least ${required}: spec.tolerateFailures: ${f} asks for ${required} voters`,
-    )
+    report('spec.maxVoters', `must be at least ${required}, because spec.tolerateFailures is ${f}`)
 }
 
 const durationsAndQuantities = (s: ResolvedSpec, report: Report): void => {
@@ -149,7 +148,7 @@ const durationsAndQuantities = (s: ResolvedSpec, report: Report): void => {
   if (limitBytes !== null && memory !== null && limitBytes < memory + PROCESS_BYTES)
     report(
       'spec.resources.limits.memory',
-      `${limit} is too little for spec.memory: ${s.memory} and the process itself: at least ${mebibytes(memory + PROCESS_BYTES)}`,
+      `${limit} is too low for spec.memory (${s.memory}) plus process overhead: must be at least ${mebibytes(memory + PROCESS_BYTES)}`,
     )
 }
 
@@ -167,21 +166,22 @@ const services = (s: ResolvedSpec, report: Report): void => {
       if (service.type === 'ClusterIP')
         report(
           `${path}.nodePort`,
-          `a Service of type ClusterIP has none: set ${path}.type to NodePort or LoadBalancer`,
+          `cannot be set for a Service of type ClusterIP: set ${path}.type to NodePort or LoadBalancer`,
         )
     }
     for (const range of service.loadBalancerSourceRanges ?? [])
       if (!CIDR.test(range))
-        report(`${path}.loadBalancerSourceRanges`, `"${range}" is no network such as 192.0.2.0/24`)
+        report(`${path}.loadBalancerSourceRanges`, `"${range}" is not a CIDR range such as 192.0.2.0/24`)
   }
   for (const range of http.trustedProxies)
     if (!CIDR.test(range))
-      report('spec.services.http.trustedProxies', `"${range}" is no network such as 10.0.0.0/8`)
+      report('spec.services.http.trustedProxies', `"${range}" is not a CIDR range such as 10.0.0.0/8`)
   const onNodes = s.hostNetwork || s.multicast.enabled
   for (const taken of [REPLICA_PORT, CONTROL_PORT, ...(onNodes ? [HEALTH_PORT, SIDECAR_PORT] : [])])
-    if (http.port === taken) report('spec.services.http.port', `${taken} is taken by the replicas themselves`)
+    if (http.port === taken)
+      report('spec.services.http.port', `port ${taken} is reserved for the replicas' internal use`)
   if (onNodes && udp.port === PROXIED_PORT)
-    report('spec.services.udp.port', `${PROXIED_PORT} is taken by the replicas themselves`)
+    report('spec.services.udp.port', `port ${PROXIED_PORT} is reserved for the replicas' internal use`)
 }
 
 /** Linux limits interface names to 15 characters. */
@@ -191,9 +191,9 @@ const interfaceName = (report: Report, path: string, name: string | undefined): 
   if (name !== undefined && !INTERFACE.test(name))
     report(
       path,
-      `"${name}" cannot be the name of a network interface: at most 15 characters, such as eth0; ip -br link lists them on a node`,
+      `"${name}" is not a valid network interface name (at most 15 characters, such as eth0); run ip -br link on a node to list them`,
     )
-  if (name === 'lo') report(path, 'lo reaches nobody but the node itself')
+  if (name === 'lo') report(path, 'cannot be lo: other hosts cannot reach the loopback interface')
 }
 
 const xdp = ({ xdp: { interface: name }, hostNetwork, options }: ResolvedSpec, report: Report): void => {
@@ -201,13 +201,13 @@ const xdp = ({ xdp: { interface: name }, hostNetwork, options }: ResolvedSpec, r
   if (name !== undefined && !hostNetwork)
     report(
       'spec.xdp.interface',
-      "needs spec.hostNetwork: what reaches a pod's own network has passed the node's stack already",
+      "requires spec.hostNetwork: traffic to a pod network has already passed through the node's network stack",
     )
   const engine = options['udp-engine']
   if (engine === 'xdp')
     report('spec.options.udp-engine', 'xdp is set by the operator: use spec.xdp.interface')
   else if (engine !== undefined && name !== undefined)
-    report('spec.options.udp-engine', 'names another engine than spec.xdp does: leave it out')
+    report('spec.options.udp-engine', 'conflicts with spec.xdp: remove this option')
 }
 
 const multicast = (
@@ -220,19 +220,19 @@ const multicast = (
   if (port === null)
     report(
       'spec.multicast.group',
-      `must be an IPv4 group and a port, such as 239.192.69.69:5556, not "${group}"`,
+      `must be an IPv4 multicast group and port, such as 239.192.69.69:5556, not "${group}"`,
     )
   if (!m.enabled) return
   if (port === udp.port || port === PROXIED_PORT)
-    report('spec.multicast.group', `port ${port} is taken by the replicas themselves`)
+    report('spec.multicast.group', `port ${port} is already used by the replicas`)
   if (topologySpread.nodes === 'Off')
     report(
       'spec.topologySpread.nodes',
-      'cannot be Off with spec.multicast: two replicas of a node would need the same ports',
+      'cannot be Off with spec.multicast: replicas on the same node would need the same ports',
     )
   for (const option of ['proxied-udp-port', 'proxied-udp-host'])
     if (options[option] !== undefined)
-      report(`spec.options.${option}`, 'is what the sidecar of spec.multicast speaks to: leave it as it is')
+      report(`spec.options.${option}`, 'cannot be set with spec.multicast: the sidecar depends on it')
 }
 
 /**
@@ -251,21 +251,22 @@ const certificates = ({ tls, replicaTls, denyNetworks }: ResolvedSpec, report: R
     ['spec.tls.secretName', tls.secretName],
     ['spec.replicaTls.secretName', replicaTls.secretName],
   ] as const)
-    if (name !== undefined && !DNS_NAME.test(name)) report(path, `"${name}" is no name of a Secret`)
+    if (name !== undefined && !DNS_NAME.test(name)) report(path, `"${name}" is not a valid Secret name`)
   if (tls.secretName !== undefined && tls.dnsNames.length > 0)
     report(
       'spec.tls.dnsNames',
-      'are for a certificate that the operator makes: that of spec.tls.secretName has its names',
+      'applies only to operator-issued certificates and cannot be combined with spec.tls.secretName',
     )
   if (tls.secretName !== undefined && tls.secretName === replicaTls.secretName)
     report(
       'spec.replicaTls.secretName',
-      'must be another Secret than that of spec.tls: whoever has a certificate for clients would be a replica',
+      'must differ from spec.tls.secretName: otherwise a client-facing certificate could authenticate as a replica',
     )
-  if (tls.mode === 'off' && tls.hsts) report('spec.tls.hsts', 'would lock browsers out: spec.tls.mode is off')
+  if (tls.mode === 'off' && tls.hsts)
+    report('spec.tls.hsts', 'requires TLS: it would lock browsers out while spec.tls.mode is off')
   for (const range of denyNetworks ?? [])
     if (parseNetwork(range) === null || !CIDR.test(range))
-      report('spec.denyNetworks', `"${range}" is no network such as 192.0.2.0/24`)
+      report('spec.denyNetworks', `"${range}" is not a CIDR range such as 192.0.2.0/24`)
 }
 
 const options = (s: ResolvedSpec, report: Report): void => {
@@ -273,14 +274,17 @@ const options = (s: ResolvedSpec, report: Report): void => {
     const path = `spec.options.${name}`
     const instead = RESERVED_OPTIONS[name]
     if (!/^[a-z][a-z0-9-]*$/.test(name))
-      report(path, 'is no name of an option: write it as in skep tracker --help, without the dashes in front')
+      report(
+        path,
+        'is not a valid option name: use a name from skep tracker --help-all, without the leading dashes',
+      )
     else if (instead !== undefined)
       report(
         path,
         instead === '' ? 'is set by the operator itself' : `is set by the operator: use ${instead}`,
       )
     else if (typeof value !== 'string' || value === '' || value.length > 4096 || /[\0\n]/.test(value))
-      report(path, 'must be a text of one line; write numbers and switches in quotes')
+      report(path, 'must be a single-line string; quote numbers and booleans')
   }
 }
 
@@ -288,7 +292,7 @@ const image = (s: ResolvedSpec, report: Report): void => {
   if (s.image.repository === '')
     report(
       'spec.image.repository',
-      'must name the image, and the operator was not told of its own (--image-repository); there is none that everybody could pull: docs/kubernetes/install.md says how to build one',
+      'is required, because the operator has no default (--image-repository) and no public image exists; see docs/kubernetes/install.md to build one',
     )
 }
 
@@ -299,18 +303,18 @@ const pods = (s: ResolvedSpec, report: Report): void => {
   if (pod.terminationGracePeriodSeconds < min)
     report(
       'spec.pod.terminationGracePeriodSeconds',
-      `must be at least ${min}: spec.pod.drainSeconds (${pod.drainSeconds}) and 10 to stop`,
+      `must be at least ${min}: spec.pod.drainSeconds (${pod.drainSeconds}) plus 10 seconds to shut down`,
     )
   if (s.hostNetwork && s.topologySpread.nodes === 'Off')
     report(
       'spec.topologySpread.nodes',
-      'cannot be Off with spec.hostNetwork: two replicas of a node would need the same ports',
+      'cannot be Off with spec.hostNetwork: replicas on the same node would need the same ports',
     )
   if (s.networkKey.secretName !== undefined && !DNS_NAME.test(s.networkKey.secretName))
-    report('spec.networkKey.secretName', `"${s.networkKey.secretName}" is no name of a Secret`)
+    report('spec.networkKey.secretName', `"${s.networkKey.secretName}" is not a valid Secret name`)
 }
 
 const restore = ({ restoreFrom: r }: ResolvedSpec, report: Report): void => {
   if (r !== undefined && (r.backup === undefined) === (r.claimName === undefined))
-    report('spec.restoreFrom', 'needs either backup or claimName')
+    report('spec.restoreFrom', 'requires exactly one of backup and claimName')
 }

@@ -64,8 +64,8 @@ const missing = (seen: Seen): ConditionState | null => {
   if (tooOld(seen))
     return {
       status: 'False',
-      reason: 'VersionLacksIt',
-      message: `${withDefaults(seen.resource.spec, seen.version).image.tag} knows no certificates: ${FIELDS[purpose]} needs a newer image`,
+      reason: 'UnsupportedVersion',
+      message: `image tag ${withDefaults(seen.resource.spec, seen.version).image.tag} does not support TLS certificates: ${FIELDS[purpose]} requires a newer image`,
     }
   return {
     status: 'False',
@@ -81,8 +81,8 @@ export const certificatesAllowStart = (seen: Seen): boolean =>
 export const waitForCertificate = (v: View): Verdict | null => {
   const condition = v.seen.statefulSet === null ? missing(v.seen) : null
   if (condition === null) return null
-  const message = `the cluster begins when its certificate is there: ${condition.message}`
-  return { step: { kind: 'none' }, reason: 'CertificateAwaited', message }
+  const message = `waiting for a certificate before starting the cluster: ${condition.message}`
+  return { step: { kind: 'none' }, reason: 'WaitingForCertificate', message }
 }
 
 /**
@@ -98,7 +98,7 @@ export const certificatesReady = (v: View): ConditionState | null => {
     return condition(
       'False',
       'SecretMissing',
-      `Secret ${gone.secretName} ${gone.fault}: a new pod could not start`,
+      `Secret ${gone.secretName} ${gone.fault}: new pods cannot start`,
     )
   const used = [...v.reports].flatMap(([ordinal, r]) => r.certificates.map((c) => ({ ...c, ordinal })))
   const unreadable = used.find((c) => c.fault !== '')
@@ -106,17 +106,19 @@ export const certificatesReady = (v: View): ConditionState | null => {
     return condition(
       'False',
       'Unreadable',
-      `${podName(v.name, unreadable.ordinal)} keeps the certificate that it had: ${unreadable.fault}`,
+      `${podName(v.name, unreadable.ordinal)} cannot load the new certificate and still uses the previous one: ${unreadable.fault}`,
     )
   const [first] = used.sort((a, b) => a.expiresMs - b.expiresMs)
-  if (first === undefined) return condition('Unknown', 'RollingOut', 'no replica has its certificate yet')
+  if (first === undefined)
+    return condition('Unknown', 'RollingOut', 'no replica has loaded its certificate yet')
   return expiryCondition(v, first)
 }
 
 const expiryCondition = (v: View, { purpose, expiresMs }: CertificateReport): ConditionState => {
   const { secretName, made } = v.seen.certificates.find((c) => c.purpose === purpose) ?? {}
-  const until = `the certificate of Secret ${secretName ?? '?'} ends at ${rfc3339(expiresMs)}`
-  const hint = made === true ? '' : ': whoever keeps that Secret has to renew it'
+  const until = `the certificate in Secret ${secretName ?? '?'} expires at ${rfc3339(expiresMs)}`
+  const hint =
+    made === true ? '' : ': the operator does not manage this Secret, so renew the certificate yourself'
   if (expiresMs <= v.nowMs) return condition('False', 'Expired', `${until}${hint}`)
   if (expiresMs - v.nowMs < EXPIRES_SOON_MS) return condition('False', 'ExpiresSoon', `${until}${hint}`)
   return condition('True', 'Valid', until)

@@ -34,10 +34,10 @@ const STALLED_AFTER_FAILURES = 3
 /** Minimum number of announces needed to judge whether client IPs are preserved. */
 const MIN_ANNOUNCES_FOR_IP_CHECK = 200
 /** Reasons of the Ready condition that imply the cluster was once fully formed. */
-const FORMED_REASONS = /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|CannotAsk|Hibernated)$/
+const FORMED_REASONS = /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated)$/
 /** Verdict reasons that indicate a problem rather than normal progress. */
 const PROBLEM_REASONS =
-  /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|CannotAsk|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|BirthAwaited|CertificateAwaited)$/
+  /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 const condition = (status: ConditionState['status'], reason: string, message: string): ConditionState => ({
@@ -50,7 +50,7 @@ export const conditionsOf = (v: View, verdict: Verdict, settled: boolean, repeat
   const all: Record<ConditionType, ConditionState | null> = {
     Ready: ready(v),
     Progressing: settled
-      ? condition('False', 'Settled', 'all is as the specification asks')
+      ? condition('False', 'Reconciled', 'the cluster matches its spec')
       : condition(
           PROBLEM_REASONS.test(verdict.reason) && verdict.reason !== 'Recovering' ? 'False' : 'True',
           verdict.reason,
@@ -86,19 +86,23 @@ const ready = (v: View): ConditionState => {
   const before = v.status.conditions?.find((c) => c.type === 'Ready')
   const formed = before !== undefined && FORMED_REASONS.test(before.reason)
   const readyCount = readyPods(v)
-  if (v.clusterID === null) return condition('False', 'Birth', 'there is no cluster yet')
+  if (v.clusterID === null) return condition('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
   if (v.spec.hibernated && v.pods.size === 0)
-    return condition('False', 'Hibernated', 'asleep: spec.hibernated is set')
+    return condition('False', 'Hibernated', 'the cluster is hibernated: spec.hibernated is set')
   if (v.leader === null && readyCount > 0 && v.reports.size < v.pods.size)
-    return condition('Unknown', 'CannotAsk', 'replicas are ready, but do not answer the operator')
+    return condition(
+      'Unknown',
+      'ControlAPIUnreachable',
+      'replicas are ready, but the operator cannot reach their control API',
+    )
   // A replica stays ready for ten seconds without a leader, so an election does not affect readiness.
   if (v.leader === null && readyCount > 0 && formed)
-    return condition('True', 'Electing', 'no replica leads at the moment; replicas are still ready')
+    return condition('True', 'Electing', 'a leader election is in progress; replicas are still ready')
   if (v.leader === null)
     return condition(
       'False',
       quorumLost(v) ? 'QuorumLost' : formed ? 'NoLeader' : 'Forming',
-      'no replica leads, so joins wait',
+      'the cluster has no leader, so new peers cannot be stored',
     )
   if (!formed && (readyCount < v.wish.replicas || voters(v).length < v.wishedVoters))
     return condition(
@@ -110,12 +114,12 @@ const ready = (v: View): ConditionState => {
     return condition(
       'False',
       'NoEndpoint',
-      `${v.leader.pod} leads, but no replica is ready to answer clients`,
+      `${v.leader.pod} is the leader, but no replica is ready to serve clients`,
     )
   return condition(
     'True',
     'Serving',
-    `${v.leader.pod} leads, ${plural(readyCount, 'replica')} ready to answer clients`,
+    `${v.leader.pod} is the leader, ${plural(readyCount, 'replica')} ready to serve clients`,
   )
 }
 
@@ -135,7 +139,7 @@ const degraded = (v: View, verdict: Verdict): ConditionState => {
     return condition(
       'True',
       why === null ? 'MemberLost' : 'PodCannotStart',
-      `${podOf(v, ordinal)} has not been heard of since ${rfc3339(since)}${why === null ? '' : `; ${why}`}`,
+      `${podOf(v, ordinal)} has been unreachable since ${rfc3339(since)}${why === null ? '' : `; ${why}`}`,
     )
   }
   const cut = v.members.find((m) => !m.alive && m.ordinal !== null && v.reports.has(m.ordinal))
@@ -146,8 +150,8 @@ const degraded = (v: View, verdict: Verdict): ConditionState => {
   )
     return condition(
       'True',
-      'MemberCutOff',
-      `${cut.name} answers the operator, but not the leader (${v.leader!.pod})`,
+      'MemberPartitioned',
+      `${cut.name} is reachable from the operator, but not from the leader (${v.leader!.pod})`,
     )
   for (const ordinal of v.pods.keys()) {
     const why = podStartProblem(v, ordinal)
@@ -162,8 +166,8 @@ const degraded = (v: View, verdict: Verdict): ConditionState => {
   if (disk !== undefined)
     return condition(
       'True',
-      'DiskFails',
-      `the disk of ${disk} takes no writes: joins are refused where it leads`,
+      'DiskWriteFailed',
+      `${disk} cannot write to its disk: new peers are rejected while it is the leader`,
     )
   if (v.wish.memory !== '') return condition('True', 'TableNearlyFull', v.wish.memory)
   const maxReplicas = maxSchedulableReplicas(v.seen, v.spec)
@@ -171,57 +175,65 @@ const degraded = (v: View, verdict: Verdict): ConditionState => {
     return condition(
       'True',
       'TooFewNodes',
-      `${plural(v.spec.replicas, 'replica')} are asked for, but with multicast each needs a node of its own, and ${maxReplicas} have one`,
+      `the spec requests ${plural(v.spec.replicas, 'replica')}, but multicast requires one node per replica and only ${maxReplicas} can be scheduled`,
     )
   const full = nameWith(v, (r) => r.tableShare > 0.95)
   if (full !== undefined)
     return condition(
       'True',
       'TableNearlyFull',
-      `the swarm table of ${full} is more than 95 % full: new peers may not be stored`,
+      `the swarm table of ${full} is more than 95% full: new peers may not be stored`,
     )
-  return condition('False', 'AsWished', 'nothing is missing')
+  return condition('False', 'AsExpected', 'no problems detected')
 }
 
 const nameWith = (v: View, fits: (r: MemberReport) => boolean): string | undefined =>
   [...v.reports.values()].find(fits)?.name
 
 const quorumAtRisk = (v: View): ConditionState => {
-  if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replica runs')
+  if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replicas are running')
   if (v.leader === null)
     return quorumLost(v)
-      ? condition('True', 'QuorumLost', 'fewer than a majority of the voters can be reached')
-      : condition('Unknown', 'NoLeader', 'nobody leads who could tell')
+      ? condition('True', 'QuorumLost', 'a majority of the voters is unreachable')
+      : condition('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
   const all = voters(v)
   const silent = all.filter((m) => !m.alive)
   const more = spareVoters(all)
   if (all.length === 1)
     return v.wishedVoters === 1
-      ? condition('False', 'OneVoter', 'one voter, as asked for: while it is away, joins wait')
+      ? condition(
+          'False',
+          'OneVoter',
+          'the spec requests a single voter: new peers cannot be stored while it is down',
+        )
       : condition(
           'True',
           'OneVoter',
-          `one voter until ${plural(v.wishedVoters, 'replica')} can vote: it must not be lost`,
+          `the cluster has a single voter until ${plural(v.wishedVoters, 'replica')} can vote: losing it loses quorum`,
         )
   if (more <= 0)
     return condition(
       'True',
-      'NoSpareVoter',
-      `${silent.length === 0 ? plural(all.length, 'voter') : `${names(silent)} silent`}: one more lost and nothing can be changed any more`,
+      'NoFaultTolerance',
+      `${silent.length === 0 ? plural(all.length, 'voter') : `${names(silent)} unreachable`}: one more failure loses quorum`,
     )
-  return condition('False', 'Spare', `${plural(more, 'voter')} more may be lost`)
+  return condition('False', 'FaultTolerant', `the cluster tolerates the loss of ${plural(more, 'voter')}`)
 }
 
 const stalled = (v: View, verdict: Verdict, settled: boolean, repeated: number): ConditionState => {
   const { failure } = v.seen
   if (repeated >= STALLED_AFTER_FAILURES && failure !== '')
-    return condition('True', 'StepFails', `${verdict.message}: that does not succeed: ${failure}`)
+    return condition('True', 'RepeatedStepFailure', `step keeps failing (${verdict.message}): ${failure}`)
   if (repeated >= STALLED_AFTER_STEPS)
-    return condition('True', 'SameStepAgain', `taken again and again without effect: ${verdict.message}`)
+    return condition('True', 'NoProgress', `step repeated without effect: ${verdict.message}`)
   const since = waitingSince(v, verdict, settled)
   if (since !== null && v.nowMs - since >= STALLED_AFTER_MS)
-    return condition('True', 'NothingHappens', `waiting since ${rfc3339(since)}: ${verdict.message}`)
-  return condition('False', 'Moving', 'nothing is waited for in vain')
+    return condition(
+      'True',
+      'ProgressDeadlineExceeded',
+      `waiting since ${rfc3339(since)}: ${verdict.message}`,
+    )
+  return condition('False', 'NotStalled', 'reconciliation is not stalled')
 }
 
 const waitingSince = (v: View, verdict: Verdict, settled: boolean): number | null => {
@@ -243,13 +255,13 @@ const clientIPPreserved = (v: View): ConditionState => {
     return condition(
       'False',
       'TrafficPolicyCluster',
-      `${field} is Cluster: nodes put their own address in place of the client's. Set it to Local`,
+      `${field} is Cluster, so nodes replace client IP addresses with their own. Set it to Local`,
     )
   const reports = [...v.reports.values()]
   const announces = reports.reduce((sum, r) => sum + r.announces, 0)
   const privateAnnounces = reports.reduce((sum, r) => sum + r.announcesPrivate, 0)
   if (announces < MIN_ANNOUNCES_FOR_IP_CHECK)
-    return condition('Unknown', 'NoTraffic', 'too few announces so far to tell')
+    return condition('Unknown', 'NoTraffic', 'too few announces so far to check client IP addresses')
   if (privateAnnounces * 2 < announces)
     return condition('True', 'PublicClients', 'announces come from public addresses')
   if (v.spec.allowPrivate === 'on')
@@ -260,8 +272,8 @@ const clientIPPreserved = (v: View): ConditionState => {
     )
   return condition(
     'False',
-    'ClientsHidden',
-    'most announces come from private addresses, as of nodes or a gateway: something in front of the tracker hides its clients',
+    'ClientIPsMasked',
+    'most announces come from private addresses: a node, proxy or gateway is probably replacing client IP addresses',
   )
 }
 
@@ -276,7 +288,7 @@ export const statusOf = (
   const { leader, seen } = v
   const reports = [...v.reports.values()]
   const recovery = verdict.recovery ?? before.recovery
-  const clusterId = verdict.step.kind === 'record-birth' ? verdict.step.clusterID : v.clusterID
+  const clusterId = verdict.step.kind === 'record-bootstrap' ? verdict.step.clusterID : v.clusterID
   const sum = (of: (r: MemberReport) => number): number => reports.reduce((n, r) => n + of(r), 0)
   const version = reports.map((r) => r.version).sort(byVersion)[0] ?? before.version
   const voting = leader === null ? before.voters : voters(v).length
@@ -291,6 +303,8 @@ export const statusOf = (
     replicas: seen.pods.length,
     readyReplicas: readyPods(v),
     ...(voting === undefined ? {} : { voters: voting }),
+    desiredReplicas: v.wish.replicas,
+    // Deprecated, but the autoscaler of 0.4.0 reads it after a rollback.
     wishedReplicas: v.wish.replicas,
     selector: replicaSelector(v.name),
     announcesPerSecond: smoothed(
@@ -360,7 +374,7 @@ const roleOf = (v: View, ordinal: number): MemberState['role'] => {
   const report = v.reports.get(ordinal)
   const member = memberAt(v, ordinal)
   if (report !== undefined && report.removed !== '') return 'Removed'
-  if (v.silentSince.has(ordinal)) return v.pods.has(ordinal) ? 'Silent' : 'Stopped'
+  if (v.silentSince.has(ordinal)) return v.pods.has(ordinal) ? 'Unreachable' : 'Stopped'
   if (member === null) {
     // Without a leader's view, use the replica's own report.
     const own = report?.members.find((m) => m.id === report.memberID)

@@ -14,8 +14,8 @@ export const keyMissing = (v: View): Verdict | null => {
   return wait(
     'NetworkKeyMissing',
     seen === null
-      ? `spec.networkKey.secretName: there is no Secret ${secretName}`
-      : `spec.networkKey: Secret ${secretName} has no entry ${key} with a key in it (openssl rand -hex 32)`,
+      ? `spec.networkKey.secretName: Secret ${secretName} not found`
+      : `spec.networkKey: Secret ${secretName} has no valid network key in entry ${key} (generate one with openssl rand -hex 32)`,
   )
 }
 
@@ -34,14 +34,14 @@ export const rotation = (v: View): Verdict | null => {
       return step(
         'add',
         requested,
-        'a new network key is made known to all replicas; the old one is still used',
+        'distributing a new network key to all replicas; the old key is still active',
       )
     case 'Adding':
       if (!onAllReplicas(v, (known) => key.names.every((n) => known.includes(n)))) return null
-      return step('swap', key.rotation, 'all replicas know the new network key: it is used from now on')
+      return step('swap', key.rotation, 'all replicas have the new network key: activating it')
     case 'Swapping':
       if (!onAllReplicas(v, (known) => known[0] === key.names[0])) return null
-      return step('drop', key.rotation, 'all replicas use the new network key: the old one is forgotten')
+      return step('drop', key.rotation, 'all replicas use the new network key: removing the old key')
   }
 }
 
@@ -52,7 +52,7 @@ export const rotation = (v: View): Verdict | null => {
 export const rotating = (v: View): string | null =>
   v.seen.key === null || v.seen.key.phase === 'Done'
     ? null
-    : `the network key is being replaced (${v.seen.key.phase}): each replica has to read the new Secret, which takes a minute or two`
+    : `rotating the network key (${v.seen.key.phase}): waiting for every replica to load the updated Secret, which takes a minute or two`
 
 const onAllReplicas = (v: View, fits: (known: readonly string[]) => boolean): boolean => {
   const n = v.seen.statefulSet?.replicas ?? 0

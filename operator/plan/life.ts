@@ -16,18 +16,21 @@ export const beingDeleted = (v: View): Verdict | null => {
   const { metadata } = v.seen.resource
   if (metadata.deletionTimestamp === undefined) return null
   if (!(metadata.finalizers ?? []).includes(FINALIZER))
-    return wait('Deleting', 'the cluster is deleted; Kubernetes removes what belongs to it, volumes stay')
+    return wait(
+      'Deleting',
+      'the cluster is being deleted; Kubernetes removes its objects, and its volumes are retained',
+    )
   const { statefulSet } = v.seen
   if (statefulSet !== null && statefulSet.replicas > 0)
     return {
       step: resize(v, 0, 'delete'),
       reason: 'Deleting',
-      message: 'all replicas are stopped before their volumes are emptied or deleted',
+      message: 'stopping all replicas before purging or deleting their volumes',
     }
   if (v.pods.size > 0)
     return wait(
       'Deleting',
-      `${plural(v.pods.size, 'replica')} still to stop before their volumes can be touched`,
+      `waiting for ${plural(v.pods.size, 'replica')} to stop before purging or deleting volumes`,
     )
   return purgeVolumes(v) ?? deleteClaims(v) ?? finished()
 }
@@ -43,14 +46,15 @@ const purgeVolumes = (v: View): Verdict | null => {
       return {
         step: { kind: 'run-job', purpose: 'purge', ordinal },
         reason: 'Purging',
-        message: `the volume of ${podOf(v, ordinal)} is emptied`,
+        message: `purging the volume of ${podOf(v, ordinal)}`,
       }
     if (job.state === 'failed')
       return wait(
         'PurgeFailed',
-        `the volume of ${podOf(v, ordinal)} could not be emptied (${job.message}): delete Job ${job.name} to try again, or set spec.purgeOnDelete to false`,
+        `failed to purge the volume of ${podOf(v, ordinal)} (${job.message}): delete Job ${job.name} to retry, or set spec.purgeOnDelete to false`,
       )
-    if (job.state === 'running') return wait('Purging', `the volume of ${podOf(v, ordinal)} is being emptied`)
+    if (job.state === 'running')
+      return wait('Purging', `waiting for the volume of ${podOf(v, ordinal)} to be purged`)
   }
   return null
 }
@@ -62,15 +66,15 @@ const deleteClaims = (v: View): Verdict | null => {
     return {
       step: { kind: 'delete-claim', claim: claim.name, uid: claim.uid },
       reason: 'Deleting',
-      message: `the volume of ${podOf(v, claim.ordinal)} is deleted, as spec.storage.retention asks`,
+      message: `deleting the volume of ${podOf(v, claim.ordinal)} because spec.storage.retention is Delete`,
     }
-  return v.claims.size > 0 ? wait('Deleting', 'volumes are being deleted') : null
+  return v.claims.size > 0 ? wait('Deleting', 'waiting for volumes to be deleted') : null
 }
 
 const finished = (): Verdict => ({
   step: { kind: 'remove-finalizer' },
   reason: 'Deleted',
-  message: 'all that was to be deleted is gone',
+  message: 'cleanup is complete',
 })
 
 export const invalidSpec = (v: View): Verdict | null => {
@@ -78,17 +82,15 @@ export const invalidSpec = (v: View): Verdict | null => {
   if (errors.length === 0) return null
   return wait(
     'InvalidSpec',
-    `nothing is changed until the specification is mended: ${formatFieldErrors(errors)}`,
+    `reconciliation is suspended until the spec is fixed: ${formatFieldErrors(errors)}`,
   )
 }
 
 export const paused = (v: View): Verdict | null =>
-  v.spec.paused ? wait('Paused', 'spec.paused is set: the operator looks, and changes nothing') : null
+  v.spec.paused ? wait('Paused', 'spec.paused is set: the operator only updates the status') : null
 
 export const staleCache = (v: View): Verdict | null =>
-  v.seen.stale === null
-    ? null
-    : wait('CacheBehind', `what is known of ${v.seen.stale} is older than the last change made there`, 200)
+  v.seen.stale === null ? null : wait('StaleCache', `waiting for the cache to catch up: ${v.seen.stale}`, 200)
 
 export const finalizer = (v: View): Verdict | null => {
   const has = (v.seen.resource.metadata.finalizers ?? []).includes(FINALIZER)
@@ -96,13 +98,13 @@ export const finalizer = (v: View): Verdict | null => {
   return has
     ? {
         step: { kind: 'remove-finalizer' },
-        reason: 'KeepVolumes',
-        message: 'volumes are kept when the resource is deleted, so nothing has to be waited for then',
+        reason: 'RemovingFinalizer',
+        message: 'removing the finalizer, because volumes are retained when the cluster is deleted',
       }
     : {
         step: { kind: 'add-finalizer' },
-        reason: 'CareForVolumes',
-        message: 'volumes are emptied or deleted when the resource is, so that waits for the operator',
+        reason: 'AddingFinalizer',
+        message: 'adding a finalizer, so that volumes are purged or deleted when the cluster is deleted',
       }
 }
 
@@ -114,7 +116,7 @@ export const objectsDiffer = (v: View): Verdict | null => {
   return {
     step: { kind: 'apply', objects: objects.map(({ kind, name }) => ({ kind, name })), decided },
     reason: absent ? 'Creating' : 'Applying',
-    message: `${objects.map((o) => `${o.kind} ${o.name}`).join(', ')} ${absent ? 'made' : 'brought up to date'}`,
+    message: `${absent ? 'creating' : 'updating'} ${objects.map((o) => `${o.kind} ${o.name}`).join(', ')}`,
   }
 }
 
@@ -128,8 +130,8 @@ export const foreignCluster = (v: View): Verdict | null => {
     if (r.clusterID !== '' && r.clusterID !== v.clusterID)
       return wait(
         'ForeignCluster',
-        `${podOf(v, ordinal)} belongs to cluster ${r.clusterID}, this is ${v.clusterID}: nothing is touched. If its volume is of no ` +
-          'use, delete its claim and the pod; it joins with an empty one',
+        `${podOf(v, ordinal)} belongs to cluster ${r.clusterID}, not ${v.clusterID}: reconciliation is suspended. If its data is not ` +
+          'needed, delete its PersistentVolumeClaim and the pod, and it rejoins with an empty volume',
       )
   return null
 }
@@ -139,18 +141,18 @@ export const bootstrap = (v: View): Verdict | null => {
   const id = clusterIdOf(v.seen)
   if (id !== null)
     return {
-      step: { kind: 'record-birth', clusterID: id },
-      reason: 'Born',
-      message: `cluster ${id} is there; from now on no replica can create another one`,
+      step: { kind: 'record-bootstrap', clusterID: id },
+      reason: 'Bootstrapped',
+      message: `cluster ${id} has bootstrapped; replicas can now only join it`,
     }
   const restoring = restore(v)
   if (restoring !== null) return restoring
   const awaits = [...v.reports.values()].find((r) => r.birthAwaits !== '')?.birthAwaits
   if (v.decided.birth === 'join' && v.spec.restoreFrom === undefined)
     return wait(
-      'BirthAwaited',
-      `volumes of this name were there before (${[...v.claims.values()].map((c) => c.name).join(', ')}), so no new cluster is created: ` +
-        `the one on them has to come up${awaits === undefined ? '' : ` (${awaits})`}. If they hold none, delete them and this resource`,
+      'WaitingForExistingCluster',
+      `found existing volumes (${[...v.claims.values()].map((c) => c.name).join(', ')}), so no new cluster is bootstrapped: ` +
+        `waiting for the cluster stored on them to start${awaits === undefined ? '' : ` (${awaits})`}. If they hold no cluster, delete them and this resource`,
     )
   return wait('Starting', podStartProblem(v, 0) ?? 'the first replica is starting', 500)
 }
@@ -160,8 +162,8 @@ export const podStartProblem = (v: View, ordinal: number): string | null => {
   const pod = v.pods.get(ordinal)
   if (pod === undefined || pod.waiting === '') return null
   const message = pod.waitingMessage === undefined ? '' : `: ${pod.waitingMessage}`
-  const code = pod.exitCode === null ? '' : ` (it ended with exit code ${pod.exitCode})`
-  return `${pod.name} does not run: ${pod.waiting}${code}${message}`
+  const code = pod.exitCode === null ? '' : ` (exit code ${pod.exitCode})`
+  return `${pod.name} is not running: ${pod.waiting}${code}${message}`
 }
 
 const restore = (v: View): Verdict | null => {
@@ -171,14 +173,14 @@ const restore = (v: View): Verdict | null => {
     return {
       step: { kind: 'run-job', purpose: 'restore', ordinal: 0 },
       reason: 'Restoring',
-      message: 'the volume of the first replica is filled from the backup',
+      message: "restoring the backup to the first replica's volume",
     }
   if (job.state === 'failed')
     return wait(
       'RestoreFailed',
-      `the backup could not be restored (${job.message}): mend spec.restoreFrom or what it names, then delete Job ${job.name}`,
+      `failed to restore the backup (${job.message}): fix spec.restoreFrom or the backup that it refers to, then delete Job ${job.name}`,
     )
-  return wait('Restoring', 'the volume of the first replica is being filled from the backup')
+  return wait('Restoring', "waiting for the backup to be restored to the first replica's volume")
 }
 
 export const hibernation = (v: View): Verdict | null => {
@@ -189,10 +191,14 @@ export const hibernation = (v: View): Verdict | null => {
     return {
       step: resize(v, 0, 'hibernate'),
       reason: 'Hibernating',
-      message: `all ${plural(statefulSet.replicas, 'replica')} stop, their volumes stay`,
+      message: `stopping ${plural(statefulSet.replicas, 'replica')}; volumes are retained`,
     }
-  if (v.pods.size > 0) return wait('Hibernating', `${plural(v.pods.size, 'replica')} still to stop`)
-  return wait('Hibernated', `asleep: spec.hibernated is set, ${plural(v.claims.size, 'volume')} kept`, 60_000)
+  if (v.pods.size > 0) return wait('Hibernating', `waiting for ${plural(v.pods.size, 'replica')} to stop`)
+  return wait(
+    'Hibernated',
+    `the cluster is hibernated: spec.hibernated is set, ${plural(v.claims.size, 'volume')} retained`,
+    60_000,
+  )
 }
 
 /**
@@ -201,11 +207,12 @@ export const hibernation = (v: View): Verdict | null => {
  */
 const wake = (v: View, replicas: number, size: number): Verdict | null => {
   if (replicas >= size) return null
-  const before = replicas === 0 ? 'wakes up' : `was scaled down to ${replicas} by somebody else`
+  const before =
+    replicas === 0 ? 'is resuming from hibernation' : `was scaled down to ${replicas} outside the operator`
   return {
     step: resize(v, size, 'wake'),
-    reason: 'Waking',
-    message: `the cluster ${before}: ${plural(size, 'replica')} as before, all at once, for they need each other`,
+    reason: 'Resuming',
+    message: `the cluster ${before}: starting ${plural(size, 'replica')} at once to restore quorum`,
   }
 }
 
@@ -220,8 +227,8 @@ export const leftoverClaims = (v: View): Verdict | null => {
   if (claim === undefined || v.members.some((m) => ordinalOf(v.name, m.name) === claim.ordinal)) return null
   return {
     step: { kind: 'delete-claim', claim: claim.name, uid: claim.uid },
-    reason: 'Shrinking',
-    message: `${podOf(v, claim.ordinal)} left the cluster, and its volume is deleted, as spec.storage.retention asks`,
+    reason: 'ScalingDown',
+    message: `deleting the volume of ${podOf(v, claim.ordinal)}, which left the cluster, because spec.storage.retention is Delete`,
   }
 }
 
@@ -241,7 +248,7 @@ export const expandClaims = (v: View): Verdict | null => {
   if (claim === undefined) return null
   return {
     step: { kind: 'grow-claim', claim: claim.name, uid: claim.uid, size },
-    reason: 'GrowingVolumes',
-    message: `${claim.name} asks for ${size}, as spec.storage.size says`,
+    reason: 'ExpandingVolumes',
+    message: `expanding ${claim.name} to ${size} to match spec.storage.size`,
   }
 }

@@ -45,20 +45,20 @@ export const noLeader = (v: View): Verdict | null => {
   const reached = reachedVoters(v)
   const known = knownVoters(v)
   if (known === 0 || reached >= majority(known))
-    return wait('NoLeader', 'no replica leads at the moment; nothing is touched until one does', 1000)
+    return wait('NoLeader', 'waiting for a leader to be elected', 1000)
   if (readyPods(v) > v.reports.size)
     return wait(
-      'CannotAsk',
-      'replicas are ready, but their control API does not answer the operator: look at network policies and the network key. Nothing is touched',
+      'ControlAPIUnreachable',
+      'replicas are ready, but the operator cannot reach their control API: check NetworkPolicies and the network key. Reconciliation is suspended',
     )
   const { recovery } = v.status
   const how =
     recovery?.phase === 'Refused'
       ? recovery.message
-      : 'Start what is stopped and bring nodes back; if they are lost for good, see the annotation skep.dev/recover'
+      : 'Restart the stopped replicas or their nodes; if they are permanently lost, recover with the annotation skep.dev/recover'
   return wait(
     'QuorumLost',
-    `${reached} of ${plural(known, 'voter')} can be reached, ${majority(known)} are needed: nothing is touched. ${how}`,
+    `${reached} of ${plural(known, 'voter')} reachable, but quorum requires ${majority(known)}: reconciliation is suspended. ${how}`,
     2000,
   )
 }
@@ -85,7 +85,7 @@ export const reachedVoters = (v: View): number => {
 
 export const changeInProgress = (v: View): Verdict | null =>
   v.leader?.report.changing === true
-    ? wait('MembersChanging', 'a change of members is on its way through Raft', 500)
+    ? wait('MembershipChanging', 'waiting for a Raft membership change to commit', 500)
     : null
 
 /**
@@ -100,11 +100,11 @@ export const replaceRemovedMember = (v: View): Verdict | null => {
     const unknown = r.birthAwaits === '' && !v.members.some((m) => m.id === r.memberID)
     const forLong = !pod.ready && v.nowMs - pod.createdMs >= v.spec.replaceAfterSeconds * 1000
     if (r.removed === '' && !(unknown && forLong)) continue
-    const why = r.removed === '' ? `no member ${r.memberID} is known` : r.removed
+    const why = r.removed === '' ? `member ID ${r.memberID} is unknown` : r.removed
     return replaceVerdict(
       v,
       ordinal,
-      'RemovedMemberCameBack',
+      'RemovedMemberRunning',
       `${podOf(v, ordinal)} was removed from the cluster (${why})`,
     )
   }
@@ -133,7 +133,7 @@ export const replaceLostMember = (v: View): Verdict | null => {
       v,
       ordinal,
       'MemberLost',
-      `${podOf(v, ordinal)} has not been heard of since ${rfc3339(since)}`,
+      `${podOf(v, ordinal)} has been unreachable since ${rfc3339(since)}`,
     )
   }
   return null
@@ -150,7 +150,7 @@ const replaceVerdict = (v: View, ordinal: number, reason: string, why: string): 
     memberID: memberAt(v, ordinal)?.id ?? null,
   },
   reason,
-  message: `${why}: it is replaced in place, with an empty volume and as a new member`,
+  message: `${why}: replacing it with a new member on an empty volume`,
 })
 
 /** Waits while a new member catches up to replace a lost voter. The replicas make the swap themselves. */
@@ -160,7 +160,7 @@ export const waitForReplacement = (v: View): Verdict | null => {
     ? null
     : wait(
         'Replacing',
-        `${newcomer.name} catches up, then takes the place of the lost member of its name`,
+        `waiting for ${newcomer.name} to catch up and replace the lost member of the same name`,
         1000,
       )
 }
@@ -176,8 +176,8 @@ export const removeOrphanedMember = (v: View): Verdict | null => {
   return removeVerdict(
     leader,
     orphan,
-    'GhostMember',
-    `${orphan.name} is a member, but no pod of it is wished for and it is silent`,
+    'OrphanedMember',
+    `member ${orphan.name} is unreachable and has no desired pod`,
   )
 }
 
@@ -196,7 +196,7 @@ const removeVerdict = (leader: Leader, m: Member, reason: string, why: string): 
   step: { kind: 'remove-member', at: leader.pod, member: m.id, name: m.name },
   requeueMs: LEAVING_MS,
   reason,
-  message: `${why}: it leaves the cluster`,
+  message: `${why}: removing it from the cluster`,
 })
 
 /**
@@ -213,8 +213,8 @@ export const adjustVoters = (v: View): Verdict | null => {
     const chosen = ready.slice(0, target - now.length)
     return {
       step: { kind: 'promote', at: leader.pod, members: chosen.map((m) => m.id) },
-      reason: 'LettingVote',
-      message: `${names(chosen)} caught up and ${chosen.length === 1 ? 'votes' : 'vote'} from now on: ${plural(target, 'voter')}`,
+      reason: 'Promoting',
+      message: `promoting ${names(chosen)} to voter: the cluster will have ${plural(target, 'voter')}`,
     }
   }
   const limit = Math.min(now.length, Math.max(v.wishedVoters, oddUpTo(target)))
@@ -224,11 +224,11 @@ export const adjustVoters = (v: View): Verdict | null => {
     .sort((a, b) => Number(a.alive) - Number(b.alive) || rank(b) - rank(a))
     .slice(0, now.length - limit)
   if (spareVoters(now.filter((m) => !demoted.includes(m))) < 0)
-    return wait('QuorumAtRisk', `${names(demoted)} would learn only, but too few of the others are alive`)
+    return wait('QuorumAtRisk', `cannot demote ${names(demoted)}: too few of the other voters are reachable`)
   return {
     step: { kind: 'demote', at: leader.pod, members: demoted.map((m) => m.id) },
-    reason: 'LettingLearn',
-    message: `${names(demoted)} ${demoted.length === 1 ? 'learns' : 'learn'} only from now on: ${plural(limit, 'voter')}`,
+    reason: 'Demoting',
+    message: `demoting ${names(demoted)} to learner: the cluster will have ${plural(limit, 'voter')}`,
   }
 }
 
@@ -248,8 +248,8 @@ export const grow = (v: View): Verdict | null => {
   const behind = Array.from({ length: n }, (_, i) => i).filter((i) => memberAt(v, i)?.caughtUp !== true)
   if (behind.length > 0)
     return wait(
-      'Growing',
-      `${behind.map((i) => podOf(v, i)).join(', ')} to catch up before more replicas come`,
+      'ScalingUp',
+      `waiting for ${behind.map((i) => podOf(v, i)).join(', ')} to catch up before adding more replicas`,
       500,
     )
   // A leftover claim is reused only if its member is still in the cluster, which happens if it joined while
@@ -261,22 +261,23 @@ export const grow = (v: View): Verdict | null => {
   const until = v.claims.has(n + 1) ? n + 1 : to
   return {
     step: resize(v, until, surging(v) && n >= v.wish.replicas ? 'surge' : 'grow'),
-    reason: 'Growing',
-    message: `${plural(until - n, 'replica')} more, ${until} of ${targetSize}: learners first`,
+    reason: 'ScalingUp',
+    message: `adding ${plural(until - n, 'replica')} (${until} of ${targetSize}); new replicas join as learners`,
   }
 }
 
 /** Deletes a leftover claim. A replica with the data of a removed member could never join. */
 const deleteUsedClaim = (v: View, ordinal: number): Verdict => {
   const claim = v.claims.get(ordinal)!
-  if (claim.deleting) return wait('Growing', `the used volume of ${podOf(v, ordinal)} is being deleted`, 500)
+  if (claim.deleting)
+    return wait('ScalingUp', `waiting for the old volume of ${podOf(v, ordinal)} to be deleted`, 500)
   // Until the pod has stopped, it may still join.
   if (v.pods.has(ordinal))
-    return wait('Growing', `${podOf(v, ordinal)} still to stop before its used volume is deleted`, 500)
+    return wait('ScalingUp', `waiting for ${podOf(v, ordinal)} to stop before deleting its old volume`, 500)
   return {
     step: { kind: 'delete-claim', claim: claim.name, uid: claim.uid },
-    reason: 'Growing',
-    message: `${claim.name} holds the data of a member that left: a new one needs an empty volume`,
+    reason: 'ScalingUp',
+    message: `deleting ${claim.name}, which holds the data of a removed member: a new member needs an empty volume`,
   }
 }
 
@@ -287,12 +288,13 @@ const deleteUsedClaim = (v: View, ordinal: number): Verdict => {
 const drainBeforeRemoval = (v: View, m: Member, ordinal: number): Verdict | null => {
   const [report, pod] = [v.reports.get(ordinal), v.pods.get(ordinal)]
   if (m.leads || report === undefined || pod === undefined || pod.deleting || !pod.ready) return null
-  if (report.draining) return wait('Shrinking', `${pod.name} is to go, and is leaving its Services`, DRAIN_MS)
+  if (report.draining)
+    return wait('ScalingDown', `waiting for ${pod.name} to drain before removing it`, DRAIN_MS)
   return {
     step: { kind: 'drain', at: pod.name, undo: false },
     requeueMs: DRAIN_MS,
-    reason: 'Shrinking',
-    message: `${pod.name} is to go: it leaves its Services first, and answers until it is removed`,
+    reason: 'ScalingDown',
+    message: `draining ${pod.name} before removing it: it leaves its Services but keeps serving`,
   }
 }
 
@@ -304,7 +306,7 @@ export const undoDrain = (v: View): Verdict | null => {
     return {
       step: { kind: 'drain', at: pod.name, undo: true },
       reason: 'Serving',
-      message: `${pod.name} stays: it serves again`,
+      message: `canceling the drain of ${pod.name}, which is no longer being removed`,
     }
   }
   return null
@@ -329,33 +331,36 @@ export const shrink = (v: View): Verdict | null => {
   if (departingLeader(v) !== null) {
     const to = transferTarget(v, (_, ordinal) => ordinal < targetSize)
     if (to === null)
-      return wait('Shrinking', `${leader.pod} leads and is to go, but no other voter can lead yet`)
+      return wait(
+        'ScalingDown',
+        `cannot remove the leader ${leader.pod} yet: no other voter is ready to take over`,
+      )
     return {
       step: { kind: 'transfer', at: leader.pod, to: to.id, name: to.name },
-      reason: 'Shrinking',
-      message: `${leader.pod} is to go: leadership moves to ${to.name}`,
+      reason: 'ScalingDown',
+      message: `transferring leadership from ${leader.pod} to ${to.name} before scaling down`,
     }
   }
   const member = v.members.find((m) => m.ordinal === top)
   if (member === undefined)
     return {
       step: resize(v, top, 'shrink'),
-      reason: 'Shrinking',
-      message: `${podOf(v, top)} is no member any more, and its pod goes: ${plural(top, 'replica')}`,
+      reason: 'ScalingDown',
+      message: `${podOf(v, top)} is no longer a member: scaling down to ${plural(top, 'replica')}`,
     }
   if (member.leads && !v.members.some((m) => !m.leads && m.caughtUp && (m.ordinal ?? top) < top))
     return wait(
-      'Shrinking',
-      `${leader.pod} is the only voter and is to go, but no other replica has caught up`,
+      'ScalingDown',
+      `cannot remove ${leader.pod} yet: it is the only voter and no other replica has caught up`,
     )
   if (!member.leads && !canRemove(v, member))
-    return wait('QuorumAtRisk', `${member.name} is to go, but too few of the other voters are alive`)
+    return wait('QuorumAtRisk', `cannot remove ${member.name}: too few of the other voters are reachable`)
   const drain = drainBeforeRemoval(v, member, top)
   if (drain !== null) return drain
   return removeVerdict(
     leader,
     member,
-    'Shrinking',
-    `${plural(targetSize, 'replica')} wished for, and ${member.name} is the highest`,
+    'ScalingDown',
+    `scaling down to ${plural(targetSize, 'replica')}, and ${member.name} has the highest ordinal`,
   )
 }

@@ -22,7 +22,7 @@ type DecisionInput = Pick<Observed, 'resource' | 'statefulSet' | 'multicast' | '
 export const decideMulticast = (seen: DecisionInput): boolean => {
   if (seen.multicast === null) return false
   const refused = refusal(seen, seen.multicast)
-  return refused === null || (seen.statefulSet?.multicast === true && refused.reason !== 'VersionLacksIt')
+  return refused === null || (seen.statefulSet?.multicast === true && refused.reason !== 'UnsupportedVersion')
 }
 
 /** Returns why multicast cannot work, or null if no obstacle is known. */
@@ -31,28 +31,28 @@ const refusal = (seen: DecisionInput, environment: ObservedMulticast): Refusal |
   const { nodes, holders, rival, podSecurity } = environment
   if (lacksFeature('multicast', spec.image.tag, seen.version))
     return {
-      reason: 'VersionLacksIt',
-      message: `${spec.image.tag} has no multicast sidecar, ${FIRST_VERSION_WITH.multicast.join('.')} is the first version that has one`,
+      reason: 'UnsupportedVersion',
+      message: `image tag ${spec.image.tag} has no multicast sidecar, which requires version ${FIRST_VERSION_WITH.multicast.join('.')} or later`,
     }
   if (podSecurity === 'baseline' || podSecurity === 'restricted')
     return {
       reason: 'PodSecurity',
       message:
-        `namespace ${seen.resource.metadata.namespace} enforces Pod Security "${podSecurity}", which forbids the nodes' network: ` +
-        'label it pod-security.kubernetes.io/enforce=privileged, or put the cluster into a namespace of its own',
+        `namespace ${seen.resource.metadata.namespace} enforces Pod Security "${podSecurity}", which forbids host networking: ` +
+        'label it pod-security.kubernetes.io/enforce=privileged, or move the cluster to a dedicated namespace',
     }
   if (rival !== '')
     return {
-      reason: 'GroupTaken',
-      message: `TrackerCluster ${rival} listens on ${spec.multicast.group}, too, and each request would get two answers: give this one another spec.multicast.group`,
+      reason: 'MulticastGroupInUse',
+      message: `TrackerCluster ${rival} already listens on ${spec.multicast.group}, so each request would get two responses: choose a different spec.multicast.group`,
     }
   const needed = nodesNeeded(spec, seen.statefulSet?.size ?? 0)
   if (nodes === null || nodes >= needed) return null
-  const surge = spec.rollout.surge ? ' (one more than replicas, by spec.rollout.surge)' : ''
-  const held = holders.length === 0 ? '' : `; ${holders.join(', ')} holds the same ports on others`
+  const surge = spec.rollout.surge ? ' (including one for spec.rollout.surge)' : ''
+  const held = holders.length === 0 ? '' : `; ${holders.join(', ')} uses the same host ports on other nodes`
   return {
     reason: 'TooFewNodes',
-    message: `each replica needs a node of its own: ${needed} are needed${surge}, ${nodes} can take one${held}`,
+    message: `multicast requires one node per replica: ${needed} needed${surge}, ${nodes} available${held}`,
   }
 }
 
@@ -85,20 +85,29 @@ export const multicastReady = (v: View): ConditionState | null => {
   const refused = refusal(v.seen, environment)
   // Report a group conflict even if this cluster keeps its sidecars, as it does when an older cluster
   // switches to the same group.
-  if (refused !== null && (!v.decided.multicast || refused.reason === 'GroupTaken'))
+  if (refused !== null && (!v.decided.multicast || refused.reason === 'MulticastGroupInUse'))
     return condition('False', refused.reason, refused.message)
-  if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replica runs')
+  if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replicas are running')
   const has = new Map(environment.sidecars.map((s) => [s.ordinal, s.fault]))
   if (statefulSet?.multicast !== true || has.size < v.pods.size)
-    return condition('Unknown', 'RollingOut', `${has.size} of ${v.pods.size} replicas have their sidecar`)
-  if (v.leader === null) return condition('Unknown', 'NoLeader', 'only the sidecar of a leader answers')
+    return condition(
+      'Unknown',
+      'RollingOut',
+      `${has.size} of ${v.pods.size} replicas have the multicast sidecar`,
+    )
+  if (v.leader === null)
+    return condition(
+      'Unknown',
+      'NoLeader',
+      "the cluster has no leader, and only the leader's sidecar responds",
+    )
   const { group } = v.spec.multicast
   const error = has.get(v.leader.ordinal) ?? ''
   if (error !== '')
     return condition(
       'False',
-      'SidecarFails',
-      `${v.leader.pod} leads, and its sidecar does not listen: ${error}`,
+      'SidecarFailed',
+      `the sidecar of the leader ${v.leader.pod} is not listening: ${error}`,
     )
-  return condition('True', 'Listening', `the leader answers on ${group}`)
+  return condition('True', 'Listening', `the leader is listening on ${group}`)
 }

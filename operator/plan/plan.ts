@@ -3,6 +3,7 @@
 // is safe to repeat.
 
 import { counted } from '@skep/wire/words.ts'
+import { deprecationWarnings } from '../model/aliases.ts'
 import type { Observed } from '../model/facts.ts'
 import type { Plan, PlanEvent } from '../model/steps.ts'
 import type { Condition, LastStep } from '../model/types.ts'
@@ -39,12 +40,12 @@ const CHECKS: readonly Check[] = [
   { name: 'recovery', find: continueRecovery },
   { name: 'sleep', find: life.hibernation },
   { name: 'cannot start', find: cannotStart },
-  { name: 'recovery asked for', find: startRecovery },
+  { name: 'recovery requested', find: startRecovery },
   { name: 'birth', find: life.bootstrap },
   { name: 'leader', find: membership.noLeader },
-  { name: 'change under way', find: membership.changeInProgress },
+  { name: 'membership change', find: membership.changeInProgress },
   { name: 'expelled', find: membership.replaceRemovedMember },
-  { name: 'taking over', find: membership.waitForReplacement },
+  { name: 'replacement', find: membership.waitForReplacement },
   { name: 'lost', find: membership.replaceLostMember },
   { name: 'ghosts', find: membership.removeOrphanedMember },
   { name: 'ballot', find: membership.adjustVoters },
@@ -54,7 +55,7 @@ const CHECKS: readonly Check[] = [
   { name: 'key rotation', find: rotation },
   { name: 'rollout', find: rollout },
   { name: 'volumes', find: (v) => life.leftoverClaims(v) ?? life.expandClaims(v) },
-  { name: 'on its way', find: (v) => waitForProgress(v) },
+  { name: 'progress', find: (v) => waitForProgress(v) },
 ]
 
 /** Base delay before retrying a step that had no effect. It doubles with each repetition. */
@@ -71,7 +72,7 @@ export const plan = (seen: Observed, nowMs: number): Plan => {
   const v = viewOf(seen, nowMs)
   const found = firstOf(v)
   const settled = found === null
-  const verdict = found ?? wait('Settled', 'all is as the specification asks', SETTLED_MS)
+  const verdict = found ?? wait('Reconciled', 'the cluster matches its spec', SETTLED_MS)
   const backoff = repetition(v, verdict)
   const conditions = conditionsOf(
     v,
@@ -105,7 +106,7 @@ const firstOf = (v: View): Verdict | null => {
 /** Waits for pods, members or a key rotation when there is no step to take. */
 const waitForProgress = (v: View): Verdict | null => {
   if (v.seen.statefulSet?.revision === '')
-    return wait('RollingOut', 'the StatefulSet’s controller has not looked at the newest template yet', 500)
+    return wait('RollingOut', 'waiting for the StatefulSet controller to observe the new pod template', 500)
   for (let i = 0; i < desiredPodCount(v); i++) {
     const why = life.podStartProblem(v, i)
     if (why !== null) return wait('Starting', why)
@@ -114,10 +115,16 @@ const waitForProgress = (v: View): Verdict | null => {
     const report = v.reports.get(i)
     if (member !== null && !member.alive)
       return report === undefined
-        ? wait('MemberSilent', `${member.name} is silent; it is replaced if it stays so`)
-        : wait('MemberCutOff', `${member.name} answers the operator, but not the leader (${v.leader!.pod})`)
+        ? wait(
+            'MemberUnreachable',
+            `${member.name} is unreachable and will be replaced after spec.replaceAfterSeconds`,
+          )
+        : wait(
+            'MemberPartitioned',
+            `${member.name} is reachable from the operator, but not from the leader (${v.leader!.pod})`,
+          )
     const awaits = report?.birthAwaits || report?.notReady || ''
-    return wait('Starting', `${podOf(v, i)} is on its way${awaits === '' ? '' : `: ${awaits}`}`, 500)
+    return wait('Starting', `${podOf(v, i)} is starting${awaits === '' ? '' : `: ${awaits}`}`, 500)
   }
   const key = rotating(v)
   return key === null ? null : wait('RotatingKey', key)
@@ -177,18 +184,26 @@ const eventsOf = (
   const events: PlanEvent[] = []
   if (verdict.step.kind !== 'none' && !again)
     events.push({ type: 'Normal', reason: verdict.reason, message: verdict.message })
+  const { spec, metadata } = v.seen.resource
+  // Warn once per spec change, and once after an upgrade from an operator that wrote no desiredReplicas.
+  if (
+    v.status.observedGeneration !== metadata.generation ||
+    v.seen.resource.status?.desiredReplicas === undefined
+  )
+    for (const message of deprecationWarnings(spec))
+      events.push({ type: 'Warning', reason: 'DeprecatedField', message })
   if (v.wish.change !== '')
     events.push({
       type: 'Normal',
       reason: 'Scaling',
-      message: `${counted(v.wish.replicas, 'replica')} from now on: ${v.wish.change}`,
+      message: `scaling to ${counted(v.wish.replicas, 'replica')}: ${v.wish.change}`,
     })
   for (const c of conditions) {
     const before = v.status.conditions?.find((b) => b.type === c.type)
     const bad = c.status === (GOOD_WHEN_TRUE.test(c.type) ? 'False' : 'True')
     const unchanged = before?.status === c.status && before.reason === c.reason
     if (c.type === 'Progressing' || unchanged) continue
-    if (bad && !(c.type === 'Ready' && /^(Birth|Forming)$/.test(c.reason)))
+    if (bad && !(c.type === 'Ready' && /^(Bootstrapping|Forming)$/.test(c.reason)))
       events.push({ type: 'Warning', reason: c.reason, message: `${c.type} is ${c.status}: ${c.message}` })
     else if (/Ready$/.test(c.type) && c.status === 'True' && before?.status !== 'True')
       events.push({ type: 'Normal', reason: c.type, message: c.message })

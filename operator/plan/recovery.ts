@@ -36,7 +36,7 @@ const begin = (v: View, annotation: string): Verdict | null => {
     return {
       step: { kind: 'clear-recover', value: annotation },
       reason: 'RecoverNotNeeded',
-      message: `${v.leader.pod} leads: nothing has to be recovered, and the annotation ${ANNOTATIONS.recover} is taken away`,
+      message: `${v.leader.pod} is the leader, so no recovery is needed: removing the annotation ${ANNOTATIONS.recover}`,
     }
   const known = knownVoters(v)
   if (known > 0 && reachedVoters(v) >= majority(known)) return null
@@ -48,12 +48,15 @@ const begin = (v: View, annotation: string): Verdict | null => {
     )
   // A ready replica had a leader within the last seconds, even if the operator cannot reach that leader.
   if (readyPods(v) > 0)
-    return wait('CannotAsk', 'a replica is ready, so there is a majority: nothing is recovered')
+    return wait(
+      'ControlAPIUnreachable',
+      'not recovering: a replica is ready, so the cluster still has quorum',
+    )
   const tooEarly = [...v.silentSince.values()].some((since) => v.nowMs - since < SILENT_MS)
   if (tooEarly)
     return wait(
       'Recovering',
-      `replicas are taken for lost after ${SILENT_MS / 1000} seconds of silence`,
+      `waiting until replicas have been unreachable for ${SILENT_MS / 1000} seconds before treating them as lost`,
       2000,
     )
   const survivor = survivorOf(v)
@@ -61,14 +64,14 @@ const begin = (v: View, annotation: string): Verdict | null => {
     return refused(
       v,
       annotation,
-      'no replica that can be asked has any data: start one that does, or delete this resource and its claims and create it again',
+      'no reachable replica has any data: start one that does, or delete this resource and its PersistentVolumeClaims and recreate it',
     )
   const stale = v.seen.jobs.find((j) => j.purpose === 'recover')
   if (stale !== undefined)
     return {
       step: { kind: 'delete-job', job: stale.name },
       reason: 'Recovering',
-      message: 'a Job of an earlier recovery goes',
+      message: 'deleting the Job of a previous recovery',
     }
   return record(
     {
@@ -78,7 +81,7 @@ const begin = (v: View, annotation: string): Verdict | null => {
       size: v.seen.statefulSet?.size ?? survivor + 1,
       message: '',
     },
-    `the cluster goes on from ${podOf(v, survivor)}, whose log reaches furthest; all replicas stop first`,
+    `recovering from ${podOf(v, survivor)}, which has the most up-to-date log; stopping all replicas first`,
   )
 }
 
@@ -118,13 +121,13 @@ const advance = (v: View, r: Recovery): Verdict => {
     case 'Starting':
       return starting(v, r)
     default:
-      throw new Error(`a recovery in phase ${r.phase} does not go on`)
+      throw new Error(`cannot continue a recovery in phase ${r.phase}`)
   }
 }
 
 const stopping = (v: View, r: Recovery, survivor: number): Verdict => {
   if ((v.seen.statefulSet?.replicas ?? 0) > 0)
-    return { step: resize(v, 0, 'recover'), reason: 'Recovering', message: 'all replicas stop' }
+    return { step: resize(v, 0, 'recover'), reason: 'Recovering', message: 'stopping all replicas' }
   // Never force-delete the survivor's pod, because its process could keep writing. The user has accepted the
   // loss of the others.
   const stuck = [...v.pods.values()].find(
@@ -134,12 +137,13 @@ const stopping = (v: View, r: Recovery, survivor: number): Verdict => {
     return {
       step: { kind: 'delete-pod', pod: stuck.name, uid: stuck.uid, force: true, why: 'recover' },
       reason: 'Recovering',
-      message: `${stuck.name} cannot be reached, and its pod is taken away by force`,
+      message: `force-deleting the unreachable pod ${stuck.name}`,
     }
-  if (v.pods.size > 0) return wait('Recovering', `${plural(v.pods.size, 'replica')} still to stop`, 1000)
+  if (v.pods.size > 0)
+    return wait('Recovering', `waiting for ${plural(v.pods.size, 'replica')} to stop`, 1000)
   return record(
     { ...r, phase: 'Rewriting' },
-    `all replicas stopped; ${podOf(v, survivor)} becomes a cluster of one`,
+    `all replicas have stopped; converting ${podOf(v, survivor)} to a single-member cluster`,
   )
 }
 
@@ -149,15 +153,18 @@ const rewriting = (v: View, r: Recovery, survivor: number): Verdict => {
     return {
       step: { kind: 'run-job', purpose: 'recover', ordinal: survivor },
       reason: 'Recovering',
-      message: `skep ctl recover --force runs on the volume of ${podOf(v, survivor)}`,
+      message: `running skep ctl recover --force on the volume of ${podOf(v, survivor)}`,
     }
   if (job.state === 'failed')
     return wait(
       'RecoverFailed',
-      `${job.message}; delete Job ${job.name} to try again. No volume has been deleted`,
+      `${job.message}; delete Job ${job.name} to retry. No volume has been deleted`,
     )
   if (job.state === 'running') return wait('Recovering', `Job ${job.name} is running`, 1000)
-  return record({ ...r, phase: 'Wiping' }, 'the survivor is a cluster of one; the other volumes are deleted')
+  return record(
+    { ...r, phase: 'Wiping' },
+    'the surviving replica is now a single-member cluster; deleting the other volumes',
+  )
 }
 
 const wiping = (v: View, r: Recovery, survivor: number): Verdict => {
@@ -166,7 +173,7 @@ const wiping = (v: View, r: Recovery, survivor: number): Verdict => {
     return {
       step: { kind: 'delete-job', job: job.name },
       reason: 'Recovering',
-      message: 'the Job has done its work',
+      message: 'deleting the completed recovery Job',
     }
   const others = [...v.claims.values()].filter((c) => c.ordinal !== survivor)
   const claim = others.find((c) => !c.deleting)
@@ -174,11 +181,14 @@ const wiping = (v: View, r: Recovery, survivor: number): Verdict => {
     return {
       step: { kind: 'delete-claim', claim: claim.name, uid: claim.uid },
       reason: 'Recovering',
-      message: `${claim.name} belongs to a member that was given up`,
+      message: `deleting ${claim.name}, which belongs to a discarded member`,
     }
   if (others.length > 0)
-    return wait('Recovering', 'volumes of members that were given up are being deleted', 1000)
-  return record({ ...r, phase: 'Starting' }, 'all start again; those with empty volumes join')
+    return wait('Recovering', 'waiting for the volumes of discarded members to be deleted', 1000)
+  return record(
+    { ...r, phase: 'Starting' },
+    'restarting all replicas; those with empty volumes join as new members',
+  )
 }
 
 const starting = (v: View, r: Recovery): Verdict => {
@@ -186,16 +196,19 @@ const starting = (v: View, r: Recovery): Verdict => {
     return {
       step: resize(v, r.size, 'recover'),
       reason: 'Recovering',
-      message: `${plural(r.size, 'replica')} start again`,
+      message: `starting ${plural(r.size, 'replica')}`,
     }
   // Replace pods that cannot start, in case the template has been fixed since.
-  if (v.leader === null) return cannotStart(v) ?? wait('Recovering', 'the survivor is to lead', 1000)
+  if (v.leader === null)
+    return (
+      cannotStart(v) ?? wait('Recovering', 'waiting for the surviving replica to become the leader', 1000)
+    )
   const annotation = v.seen.resource.metadata.annotations?.[ANNOTATIONS.recover]
   if (annotation !== undefined)
     return {
       step: { kind: 'clear-recover', value: annotation },
       reason: 'Recovering',
-      message: `${v.leader.pod} leads; the annotation ${ANNOTATIONS.recover} has been carried out`,
+      message: `${v.leader.pod} is the leader and recovery is complete: removing the annotation ${ANNOTATIONS.recover}`,
     }
-  return record({ ...r, phase: 'Done' }, `went on from ${podOf(v, r.survivor ?? 0)}`)
+  return record({ ...r, phase: 'Done' }, `recovered from ${podOf(v, r.survivor ?? 0)}`)
 }

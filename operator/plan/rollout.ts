@@ -39,7 +39,7 @@ export const cannotStart = (v: View): Verdict | null => {
   return {
     step: { kind: 'delete-pod', pod: pod.name, uid: pod.uid, force: false, why: 'cannot start' },
     reason: 'RollingOut',
-    message: `${pod.name} does not run (${pod.waiting}) and is of an older template: it is made anew, its volume stays`,
+    message: `${pod.name} is not running (${pod.waiting}) and has an outdated template: recreating the pod and keeping its volume`,
   }
 }
 
@@ -49,9 +49,9 @@ export const rollout = (v: View): Verdict | null => {
   const stuck = old.find(
     (p) => !p.ready && !p.deleting && memberAt(v, p.ordinal)?.alive !== true && aged(v, p),
   )
-  if (stuck !== undefined) return replace(stuck, old.length, 'silent')
+  if (stuck !== undefined) return replace(stuck, old.length, 'unreachable')
   const blocked = rolloutBlocker(v)
-  if (blocked !== null) return wait('RollingOut', `${blocked}; ${old.length} still to be replaced`, 500)
+  if (blocked !== null) return wait('RollingOut', `${blocked}; ${old.length} left to update`, 500)
   const leader = v.leader!
   const next = old
     .filter((p) => p.ordinal !== leader.ordinal)
@@ -62,11 +62,14 @@ export const rollout = (v: View): Verdict | null => {
     return {
       step: { kind: 'transfer', at: leader.pod, to: to.id, name: to.name },
       reason: 'RollingOut',
-      message: `${leader.pod} is the last of the older template and leads: leadership moves to ${to.name}`,
+      message: `transferring leadership from ${leader.pod}, the last outdated pod, to ${to.name}`,
     }
   if (voters(v).length > 1)
-    return wait('RollingOut', `${leader.pod} is the last to be replaced, but no other voter can lead`)
-  return replace(old[0]!, 1, 'only voter: clients wait until it is back')
+    return wait(
+      'RollingOut',
+      `cannot update the leader ${leader.pod} yet: no other voter is ready to take over`,
+    )
+  return replace(old[0]!, 1, 'only voter: clients must wait until it restarts')
 }
 
 /** True if the pod is old enough to have responded but has not. */
@@ -78,7 +81,7 @@ const votes = (v: View, pod: ObservedPod): number => (memberAt(v, pod.ordinal)?.
 const replace = (pod: ObservedPod, left: number, what: string): Verdict => ({
   step: { kind: 'delete-pod', pod: pod.name, uid: pod.uid, force: false, why: 'rollout' },
   reason: 'RollingOut',
-  message: `${pod.name} (${what}) is replaced by one of the new template, ${left - 1} to go`,
+  message: `updating ${pod.name} (${what}), ${left - 1} remaining`,
 })
 
 /** Returns why no pod may be taken down now, or null if one may. */
@@ -86,21 +89,21 @@ const rolloutBlocker = (v: View): string | null => {
   const { statefulSet } = v.seen
   for (let i = 0; i < (statefulSet?.replicas ?? 0); i++) {
     const pod = v.pods.get(i)
-    if (pod === undefined || pod.deleting) return `${podOf(v, i)} is on its way`
+    if (pod === undefined || pod.deleting) return `${podOf(v, i)} is starting`
     if (!pod.ready) return `${pod.name} is not ready`
     const settledMs = v.nowMs - (pod.readySinceMs ?? v.nowMs)
     if (pod.revision === statefulSet!.revision && settledMs < v.spec.rollout.settleSeconds * 1000)
       return `${pod.name} has been ready for less than ${v.spec.rollout.settleSeconds} seconds`
     const member = memberAt(v, i)
-    if (member === null) return `${pod.name} is no member yet`
-    if (!member.alive) return `${member.name} is silent`
+    if (member === null) return `${pod.name} is not a member yet`
+    if (!member.alive) return `${member.name} is unreachable`
     if (!member.caughtUp) return `${member.name} has not caught up`
   }
   const all = voters(v)
   const silent = all.find((m) => !m.alive)
-  if (silent !== undefined) return `voter ${silent.name} is silent`
+  if (silent !== undefined) return `voter ${silent.name} is unreachable`
   // There must be a spare voter, except in a single-voter cluster, which can never have one.
-  return all.length > 1 && spareVoters(all) < 1 ? 'too few voters to take one down' : null
+  return all.length > 1 && spareVoters(all) < 1 ? 'restarting a voter would lose quorum' : null
 }
 
 type Semver = readonly [major: number, minor: number]
@@ -122,8 +125,8 @@ export const skew = (v: View): Verdict | null => {
     if (from === null || (from[0] === to[0] && Math.abs(from[1] - to[1]) <= 1)) continue
     return wait(
       'VersionSkew',
-      `${podOf(v, ordinal)} runs ${r.version}, and ${v.spec.image.tag} is more than one minor version away: go by way of the ` +
-        `versions between, or set the annotation ${ANNOTATIONS.allowSkew} to ${v.spec.image.tag}`,
+      `${podOf(v, ordinal)} runs ${r.version}, and ${v.spec.image.tag} is more than one minor version away: step through the ` +
+        `intermediate versions, or set the annotation ${ANNOTATIONS.allowSkew} to ${v.spec.image.tag}`,
     )
   }
   return null

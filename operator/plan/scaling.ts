@@ -35,11 +35,11 @@ export const desiredScale = (
   if (a === null) return { ...fixed, replicas: spec.replicas }
   const clamp = (n: number): number => Math.min(a.max, Math.max(a.min, n))
   // Start from the current size if the status was lost or autoscaling was just enabled.
-  const before = clamp((status.autoscaling === undefined ? size : status.wishedReplicas) ?? spec.replicas)
+  const before = clamp((status.autoscaling === undefined ? size : status.desiredReplicas) ?? spec.replicas)
   const share = Math.max(0, ...reports.map((r) => r.tableShare))
   const memory =
     share * 100 > a.memoryPercent
-      ? `the swarm table is ${Math.round(share * 20) * 5} % full: each replica holds all of it, so more memory is needed, not more replicas`
+      ? `the swarm table is ${Math.round(share * 20) * 5}% full: every replica holds the whole table, so add memory instead of replicas`
       : ''
   const load = reports.reduce((sum, r) => sum + r.announcesPerSecond, 0)
   // The load of unreachable replicas is unknown, so scale down only if all replicas have reported.
@@ -53,7 +53,7 @@ export const desiredScale = (
   const due = (from: string | null, seconds: number): number =>
     from === null ? Number.POSITIVE_INFINITY : epochMs(from) + seconds * 1000 - nowMs
   const [up, down] = [due(highFrom, a.upAfterSeconds), due(lowFrom, a.downAfterSeconds)]
-  const per = `${counted(a.announcesPerSecondPerReplica, 'announce')} a second and replica`
+  const per = `${counted(a.announcesPerSecondPerReplica, 'announce')} per second per replica`
   if (up <= 0)
     return changed(before + 1, memory, nowMs, `more than ${per} for ${counted(a.upAfterSeconds, 'second')}`)
   if (down <= 0)
@@ -61,7 +61,7 @@ export const desiredScale = (
       before - 1,
       memory,
       nowMs,
-      `one replica fewer bears the load of the last ${a.downAfterSeconds} seconds`,
+      `the load of the last ${a.downAfterSeconds} seconds fits on one replica fewer`,
     )
   return {
     replicas: before,

@@ -28,14 +28,16 @@ export const serviceFailover = (v: View): Verdict | null => {
       objects: changed.map(({ name }) => ({ kind: 'Service', name })),
       decided: { ...v.decided, targets: desired },
     },
-    reason: failedOver.length > 0 ? 'StandingIn' : 'BackHome',
+    reason: failedOver.length > 0 ? 'ServiceFailover' : 'ServiceFailback',
     message: [
       ...failedOver.map(
-        (i) => `${podOf(v, i)} does not answer: ${podOf(v, desired[i]!)} answers at its addresses`,
+        (i) => `${podOf(v, i)} is unavailable: its Services now route to ${podOf(v, desired[i]!)}`,
       ),
       ...(failedBack.length === 0
         ? []
-        : [`${names(failedBack.map((i) => ({ name: podOf(v, i) })))}: addresses lead home`]),
+        : [
+            `${names(failedBack.map((i) => ({ name: podOf(v, i) })))}: Services route to their own replica again`,
+          ]),
     ].join('; '),
   }
 }
@@ -84,6 +86,6 @@ export const leftoverServices = (v: View): Verdict | null => {
   return {
     step: { kind: 'delete-service', service: left.name, uid: left.uid },
     reason: 'Applying',
-    message: `Service ${left.name} deleted: no replica of that number is wished to have an address of its own`,
+    message: `deleting per-replica Service ${left.name}, which is no longer needed`,
   }
 }

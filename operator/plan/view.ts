@@ -2,6 +2,7 @@
 // desired numbers of replicas and voters, and how long replicas have been unreachable. Membership always
 // comes from Raft and is never inferred from pods.
 
+import { upgradeStatus } from '../model/aliases.ts'
 import type { MemberReport, Observed, ObservedClaim, ObservedPod, RaftMember } from '../model/facts.ts'
 import { claimName, ordinalOf, podName } from '../model/names.ts'
 import { type ResolvedSpec, withDefaults } from '../model/settle.ts'
@@ -78,7 +79,8 @@ export type View = {
 }
 
 export const viewOf = (seen: Observed, nowMs: number): View => {
-  const { metadata, status = {} } = seen.resource
+  const { metadata } = seen.resource
+  const status = upgradeStatus(seen.resource.status ?? {})
   const spec = withDefaults(seen.resource.spec, seen.version)
   const pods = new Map(seen.pods.map((p) => [p.ordinal, p]))
   const reports = freshReports(seen, pods)

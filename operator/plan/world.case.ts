@@ -308,7 +308,7 @@ const statusLine = (
   const members: MemberState[] = pods.flatMap((p) => {
     const lost = /lost\(([^)]*)\)/.exec(podFlagsOf(lines, p.ordinal))
     const silentSince = lost === null ? undefined : rfc3339(nowMs - ms(lost[1]!))
-    return silentSince === undefined ? [] : [{ name: p.name, role: 'Silent', ready: false, silentSince }]
+    return silentSince === undefined ? [] : [{ name: p.name, role: 'Unreachable', ready: false, silentSince }]
   })
   const voters = raft.filter((m) => m.voter).length
   const formed = {

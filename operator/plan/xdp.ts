@@ -11,7 +11,7 @@ import type { View } from './view.ts'
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 
 const BYPASS =
-  "announces by AF_XDP bypass the nodes' firewall, connection tracking and NetworkPolicies; spec.denyNetworks holds"
+  "announces served by AF_XDP bypass the node's firewall, connection tracking and NetworkPolicies; spec.denyNetworks still applies"
 
 export const decideXdp = ({ resource, version }: Pick<Observed, 'resource' | 'version'>): boolean => {
   const { xdp, image } = withDefaults(resource.spec, version)
@@ -22,19 +22,19 @@ export const decideXdp = ({ resource, version }: Pick<Observed, 'resource' | 've
 export const xdpReady = (v: View): ConditionState | null => {
   const reports = [...v.reports.values()]
   const active = reports.filter(({ xdpFault }) => xdpFault === '').length
-  const message = `in force at ${active} of ${v.pods.size} replicas: ${BYPASS}`
+  const message = `active on ${active} of ${v.pods.size} replicas: ${BYPASS}`
   if (!v.decided.xdp) {
     if (active > 0) return { status: 'Unknown', reason: 'TurningOff', message }
     if (v.spec.xdp.interface === undefined) return null
-    const lacking = `${v.spec.image.tag} has no AF_XDP, ${FIRST_VERSION_WITH.xdp.join('.')} is the first version that has it`
-    return { status: 'False', reason: 'VersionLacksIt', message: lacking }
+    const lacking = `image tag ${v.spec.image.tag} does not support AF_XDP, which requires version ${FIRST_VERSION_WITH.xdp.join('.')} or later`
+    return { status: 'False', reason: 'UnsupportedVersion', message: lacking }
   }
   const failed = reports.find(({ xdpFault }) => (xdpFault ?? '') !== '')
   if (failed !== undefined) {
-    const why = `${failed.name} answers by ordinary sockets (${failed.xdpFault})`
-    return { status: 'False', reason: 'OrdinarySockets', message: `${why}; ${message}` }
+    const why = `${failed.name} fell back to regular sockets (${failed.xdpFault})`
+    return { status: 'False', reason: 'SocketFallback', message: `${why}; ${message}` }
   }
   return active > 0 && active === v.pods.size
     ? { status: 'True', reason: 'FirewallBypassed', message }
-    : { status: 'Unknown', reason: 'ReplicasAwaited', message }
+    : { status: 'Unknown', reason: 'WaitingForReplicas', message }
 }

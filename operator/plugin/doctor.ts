@@ -2,6 +2,7 @@
 // suggests a fix for each. A kind that could not be read is reported as unchecked.
 
 import { counted } from '@skep/wire/words.ts'
+import { upgradeStatus } from '../model/aliases.ts'
 import type { KubeObject } from '../model/ports.ts'
 import { withDefaults } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
@@ -45,14 +46,17 @@ export const examine = (seen: ClusterObjects, nowMs: number): Finding[] => [
 ]
 
 function operator({ metadata, status }: TrackerCluster, nowMs: number): Finding[] {
-  const mend = 'kubectl get pods -A -l app.kubernetes.io/name=skep-operator, and their logs'
+  const mend =
+    'check the operator pods and their logs: kubectl get pods -A -l app.kubernetes.io/name=skep-operator'
   if (status?.observedGeneration === undefined) {
     const ageMs = nowMs - Date.parse(metadata.creationTimestamp ?? '')
-    return ageMs > OPERATOR_TIMEOUT_MS ? [bad('no operator has looked at it', mend)] : [fair('it is new', '')]
+    return ageMs > OPERATOR_TIMEOUT_MS
+      ? [bad('no operator has reconciled this cluster', mend)]
+      : [fair('the cluster was just created', '')]
   }
   return status.observedGeneration === metadata.generation
-    ? [good('the operator has seen the specification')]
-    : [fair('the operator has not seen the last change of the specification', mend)]
+    ? [good('the operator has observed the current spec')]
+    : [fair('the operator has not observed the latest spec change', mend)]
 }
 
 /** Conditions that are healthy when False. */
@@ -71,7 +75,7 @@ function conditions({ status }: TrackerCluster): Finding[] {
 function readable(seen: ClusterObjects): Finding[] {
   const kinds = ['services', 'slices', 'pods', 'claims', 'budgets'] as const
   const not = kinds.filter((kind) => seen[kind] === null)
-  return not.length === 0 ? [] : [fair(`you may not read ${not.join(', ')}: not looked at`, '')]
+  return not.length === 0 ? [] : [fair(`skipped ${not.join(', ')}: you lack permission to read them`, '')]
 }
 
 type ServiceSpec = {
@@ -92,18 +96,18 @@ function services({ cluster, services }: ClusterObjects): Finding[] {
     if (type === 'LoadBalancer' && waiting)
       found.push(
         fair(
-          `Service ${name} has no address of a load balancer yet`,
-          `is there one in this cluster? Else: spec.services.${part}.type: NodePort`,
+          `Service ${name} has no load balancer address yet`,
+          `if this Kubernetes cluster has no load balancer, set spec.services.${part}.type: NodePort`,
         ),
       )
     if (type !== 'ClusterIP' && policy !== 'Local' && !cluster.spec.hostNetwork)
       found.push(
         bad(
-          `Service ${name} hides the clients' addresses (externalTrafficPolicy: ${policy ?? 'Cluster'})`,
-          `spec.services.${part}.externalTrafficPolicy: Local`,
+          `Service ${name} does not preserve client IP addresses (externalTrafficPolicy: ${policy ?? 'Cluster'})`,
+          `set spec.services.${part}.externalTrafficPolicy: Local`,
         ),
       )
-    return found.length === 0 ? [good(`Service ${name} keeps the clients' addresses`)] : found
+    return found.length === 0 ? [good(`Service ${name} preserves client IP addresses`)] : found
   })
 }
 
@@ -120,7 +124,7 @@ function endpoints({ services, slices }: ClusterObjects): Finding[] {
     const own = slices.filter((s) => s.metadata.labels?.['kubernetes.io/service-name'] === metadata.name)
     const all = own.flatMap((s) => (s as unknown as { endpoints?: readonly Endpoint[] }).endpoints ?? [])
     const ready = all.filter((e) => e.conditions?.ready !== false)
-    if (ready.length === 0) return bad(`Service ${metadata.name} leads to no ready replica`, 'see the pods')
+    if (ready.length === 0) return bad(`Service ${metadata.name} has no ready endpoints`, 'check the pods')
     const nodes = [...new Set(ready.map((e) => e.nodeName ?? '?'))].sort()
     return good(`Service ${metadata.name}: ${ready.length} ready replicas, on ${nodes.join(', ')}`)
   })
@@ -145,18 +149,19 @@ type PodStatus = {
 
 function pods({ cluster, pods }: ClusterObjects): Finding[] {
   if (pods === null) return []
-  const desired = cluster.status?.wishedReplicas ?? withDefaults(cluster.spec, '').replicas
+  const desired =
+    upgradeStatus(cluster.status ?? {}).desiredReplicas ?? withDefaults(cluster.spec, '').replicas
   const count =
     pods.length >= desired || cluster.spec.hibernated
       ? []
-      : [fair(`${pods.length} of ${counted(desired, 'pod')} there`, 'the operator adds one at a time')]
+      : [fair(`${pods.length} of ${counted(desired, 'pod')} created`, 'the operator adds one at a time')]
   const nodes = pods.map((p) => (p.spec as { nodeName?: string } | undefined)?.nodeName)
   const shared = pods.length > 1 && new Set(nodes).size < pods.length
   const spread = shared
     ? [
         fair(
-          'some replicas share a node: its loss takes them all',
-          'more nodes, or spec.topologySpread.nodes: Required',
+          'some replicas share a node and would fail together',
+          'add nodes, or set spec.topologySpread.nodes: Required',
         ),
       ]
     : []
@@ -172,7 +177,13 @@ function pod(object: KubeObject): Finding[] {
   const scheduled = list?.find((c) => c.type === 'PodScheduled')
   if (scheduled?.status === 'False')
     return [
-      { where, ...bad(`waits for a node: ${scheduled.message ?? ''}`, 'room, volumes of that zone, taints') },
+      {
+        where,
+        ...bad(
+          `cannot be scheduled: ${scheduled.message ?? ''}`,
+          'check node capacity, volume zones and taints',
+        ),
+      },
     ]
   if (waiting !== undefined)
     return [
@@ -183,7 +194,7 @@ function pod(object: KubeObject): Finding[] {
       {
         where,
         ...bad(
-          `its container ${other.name} does not run, so the Services leave the replica out`,
+          `container ${other.name} is not running, so the replica is excluded from its Services`,
           `kubectl logs ${where} -c ${other.name}`,
         ),
       },
@@ -196,7 +207,7 @@ function pod(object: KubeObject): Finding[] {
           {
             where,
             ...fair(
-              `started ${counted(restarts, 'time')} again; the last end: ${last?.reason ?? last?.exitCode ?? '?'}`,
+              `restarted ${counted(restarts, 'time')}; last termination: ${last?.reason ?? last?.exitCode ?? '?'}`,
               `kubectl logs -p ${where}`,
             ),
           },
@@ -213,8 +224,8 @@ function claims({ claims }: ClusterObjects): Finding[] {
   )
   return waiting.map((c) =>
     bad(
-      `volume claim ${c.metadata.name} is not bound`,
-      `kubectl describe pvc ${c.metadata.name}: is there a StorageClass?`,
+      `PersistentVolumeClaim ${c.metadata.name} is not bound`,
+      `run kubectl describe pvc ${c.metadata.name}, and check that a StorageClass exists`,
     ),
   )
 }
@@ -223,9 +234,9 @@ function budget({ cluster, budgets }: ClusterObjects): Finding[] {
   if (budgets === null) return []
   const own = budgets.find((b) => b.metadata.name === cluster.metadata.name)
   if (own === undefined)
-    return [bad('there is no disruption budget: a drain may take several replicas at once', '')]
+    return [bad('no PodDisruptionBudget found: a node drain may evict several replicas at once', '')]
   const { disruptionsAllowed } = (own.status ?? {}) as { disruptionsAllowed?: number }
   return disruptionsAllowed === 1
     ? [good('one replica may be evicted now')]
-    : [fair('no replica may be evicted now', 'drain no node until all of them are ready')]
+    : [fair('no replica may be evicted now', 'do not drain nodes until all replicas are ready')]
 }

@@ -20,7 +20,7 @@ const cluster = (status: Partial<NonNullable<TrackerCluster['status']>> = {}): T
     leader: 'hive-1',
     term: 7,
     readyReplicas: 2,
-    wishedReplicas: 2,
+    desiredReplicas: 2,
     voters: 1,
     conditions: [condition('Ready', 'True'), condition('ClientIPPreserved', 'True')],
     members: [
@@ -133,7 +133,7 @@ test('status prints the leader, conditions with reasons, members and announce UR
   const { code, out } = await runPlugin(['status'])
   assert.equal(code, 0)
   for (const words of [
-    /2 of 2 replicas ready, 1 vote, hive-1 leads \(term 7\)/,
+    /2 of 2 replicas ready, 1 voter, leader hive-1 \(term 7\)/,
     /Ready +True +Because: A sentence about Ready. \(60 s ago\)/,
     /hive-0 +Learner +ready/,
     /udp:\/\/NODE:30069\/announce/,
@@ -171,7 +171,7 @@ test('status lists per-replica announce URLs as tiers, with the pod that serves 
   const { out } = await runPlugin(['status'], { seen })
   assert.match(
     out,
-    /each a tier of its own; while one is away, another answers there\n +LoadBalancer +udp:\/\/192.0.2.0:6969\/announce +answered by hive-0\n +LoadBalancer +udp:\/\/192.0.2.1:6969\/announce +answered by hive-0\n/,
+    /one tier per URL; each fails over to another replica\)\n +LoadBalancer +udp:\/\/192.0.2.0:6969\/announce +served by hive-0\n +LoadBalancer +udp:\/\/192.0.2.1:6969\/announce +served by hive-0\n/,
   )
 })
 
@@ -221,24 +221,24 @@ const PROBLEMS: readonly (readonly [string, Partial<ClusterObjects>, RegExp])[] 
     { cluster: cluster({ conditions: [condition('QuorumAtRisk', 'True')] }) },
     /QuorumAtRisk is True/,
   ],
-  ['no operator', { cluster: cluster({ observedGeneration: 1 }) }, /not seen the last change/],
+  ['no operator', { cluster: cluster({ observedGeneration: 1 }) }, /not observed the latest spec change/],
   [
     'traffic policy',
     { services: [service('udp', { externalTrafficPolicy: 'Cluster' })] },
-    /hides the clients/,
+    /does not preserve client IP/,
   ],
-  ['no balancer', { services: [service('udp', { type: 'LoadBalancer' })] }, /no address of a load balancer/],
-  ['no endpoints', { slices: [slice('udp', false)] }, /hive-udp leads to no ready replica/],
+  ['no balancer', { services: [service('udp', { type: 'LoadBalancer' })] }, /no load balancer address/],
+  ['no endpoints', { slices: [slice('udp', false)] }, /hive-udp has no ready endpoints/],
   [
     'image',
     { pods: [pod('hive-0', 'a', { ready: false, state: { waiting: { reason: 'ImagePullBackOff' } } })] },
     /ImagePullBackOff/,
   ],
-  ['restarts', { pods: [pod('hive-0', 'a', { restartCount: 9 })] }, /started 9 times again/],
+  ['restarts', { pods: [pod('hive-0', 'a', { restartCount: 9 })] }, /restarted 9 times/],
   [
     'a sidecar that does not run',
     { pods: [withSidecar(pod('hive-0', 'a'))] },
-    /container multicast does not run, so the Services leave the replica out/,
+    /container multicast is not running, so the replica is excluded from its Services/,
   ],
   [
     'multicast that cannot work',
@@ -251,8 +251,8 @@ const PROBLEMS: readonly (readonly [string, Partial<ClusterObjects>, RegExp])[] 
     { claims: [object('PersistentVolumeClaim', 'data-hive-0', { status: { phase: 'Pending' } })] },
     /data-hive-0 is not bound/,
   ],
-  ['no budget', { budgets: [] }, /no disruption budget/],
-  ['no rights', { pods: null }, /may not read pods/],
+  ['no budget', { budgets: [] }, /no PodDisruptionBudget/],
+  ['no rights', { pods: null }, /skipped pods: you lack permission/],
 ]
 for (const [name, change, words] of PROBLEMS)
   test(`doctor detects a problem: ${name}`, () => {

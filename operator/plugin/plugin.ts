@@ -22,22 +22,22 @@ const MAX_OUTPUT_BYTES = 1 << 26
 
 const HELP = `Usage: kubectl skep <command> [CLUSTER] [options]
 
-  status   [CLUSTER]          conditions and reasons, members, services, the operator's last step
-  members  [CLUSTER]          who is in the Raft group, votes, leads and lags
-  events   [CLUSTER]          what happened, to Kubernetes' objects and in the cluster
-  transfer CLUSTER [POD]      let another replica lead; nobody named: whoever is best
-  doctor   [CLUSTER]          look for what commonly goes wrong, in each pod and around them
+  status   [CLUSTER]          Show conditions, members, announce URLs and the last operator step
+  members  [CLUSTER]          List the Raft members with their roles and replication lag
+  events   [CLUSTER]          Show Kubernetes events and tracker events
+  transfer CLUSTER [POD]      Transfer leadership to POD, or to the best candidate
+  doctor   [CLUSTER]          Check the pods and related objects for common problems
 
-With one TrackerCluster in the namespace its name may be left out.
+CLUSTER is optional if the namespace has only one TrackerCluster.
 
 Options:
-  -n, --namespace NAME        of the cluster
-      --context NAME          of the kubeconfig
-      --kubeconfig FILE
-      --json                  for programs, where there is something to print
-  -h, --help
+  -n, --namespace NAME        Namespace of the cluster
+      --context NAME          Kubeconfig context to use
+      --kubeconfig FILE       Path to the kubeconfig file
+      --json                  Print JSON, if the command supports it
+  -h, --help                  Show this help
 
-Exit codes: 0 good; 1 something is wrong, or kubectl failed; 64 wrong usage
+Exit codes: 0 success; 1 a problem was found or kubectl failed; 64 usage error
 `
 
 /** The plugin's I/O dependencies. Tests replace them. */
@@ -75,7 +75,7 @@ export async function plugin(args: readonly string[], dependencies: PluginDepend
     const known = Object.keys(COMMANDS).join(', ')
     return usageError(
       dependencies,
-      command === undefined ? `no command ${name}, there are ${known}` : 'too many names',
+      command === undefined ? `unknown command ${name} (available: ${known})` : 'too many arguments',
     )
   }
   const passed = (['namespace', 'context', 'kubeconfig'] as const).flatMap((key) =>
@@ -93,7 +93,7 @@ export async function plugin(args: readonly string[], dependencies: PluginDepend
 const PROGRAM_NAME = 'kubectl skep'
 
 function usageError({ err }: PluginDependencies, text: string): number {
-  complain(`${text}; ${PROGRAM_NAME} --help says what there is`, err, PROGRAM_NAME)
+  complain(`${text}; see ${PROGRAM_NAME} --help`, err, PROGRAM_NAME)
   return USAGE
 }
 
@@ -178,7 +178,7 @@ async function raftEvents(call: Call, cluster: TrackerCluster): Promise<EventEnt
 }
 
 async function transfer(call: Call): Promise<number> {
-  if (call.words.length === 0) return usageError(call, 'transfer needs the name of the cluster')
+  if (call.words.length === 0) return usageError(call, 'transfer requires a cluster name')
   const cluster = await resolveCluster(call)
   const to = call.words[1] === undefined ? [] : [call.words[1]]
   call.out(await inPod(call, leaderOf(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]))
@@ -198,7 +198,14 @@ async function doctor(call: Call): Promise<number> {
         return (JSON.parse(text) as Finding[]).map((f) => ({ ...f, where: pod }))
       } catch (error) {
         const why = (error as Error).message.trim().split('\n').at(-1)
-        return [{ where: pod, verdict: 'bad', what: `cannot be asked: ${why}`, mend: `kubectl logs ${pod}` }]
+        return [
+          {
+            where: pod,
+            verdict: 'bad',
+            what: `failed to run skep ctl doctor: ${why}`,
+            mend: `kubectl logs ${pod}`,
+          },
+        ]
       }
     }),
   )
@@ -246,8 +253,8 @@ async function resolveCluster({ kubectl, words }: Call): Promise<TrackerCluster>
   if (all.items.length === 1) return all.items[0]!
   throw new Error(
     all.items.length === 0
-      ? 'there is no TrackerCluster in this namespace; -n names another'
-      : `which one? ${all.items.map((c) => c.metadata.name).join(', ')}`,
+      ? 'no TrackerCluster found in this namespace; select another with -n'
+      : `several TrackerClusters found, specify one: ${all.items.map((c) => c.metadata.name).join(', ')}`,
   )
 }
 
@@ -299,7 +306,7 @@ const runKubectl = (args: readonly string[]): Promise<string> =>
     execFile(program, [...args], options, (error, stdout, stderr) => {
       if (error === null) resolve(stdout)
       else if (error.code === 'ENOENT')
-        reject(new Error(`there is no ${program}: install it, or let KUBECTL name it`))
+        reject(new Error(`${program} not found: install it, or set KUBECTL to its path`))
       else reject(Object.assign(new Error(stderr === '' ? error.message : stderr), { stdout }))
     })
   })

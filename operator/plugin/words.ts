@@ -1,6 +1,7 @@
 // Formats the human-readable output of `kubectl skep`.
 
 import { counted } from '@skep/wire/words.ts'
+import { upgradeStatus } from '../model/aliases.ts'
 import { ORDINAL_LABEL, PART_LABEL, POD_LABEL, SCHEME_LABEL } from '../model/labels.ts'
 import type { KubeObject } from '../model/ports.ts'
 import { withDefaults } from '../model/settle.ts'
@@ -21,15 +22,15 @@ export function statusLines(cluster: TrackerCluster, services: readonly KubeObje
   const lines = [
     `${metadata.namespace}/${metadata.name}${spec.paused ? ' (paused)' : ''}${spec.hibernated ? ' (hibernated)' : ''}`,
   ]
-  if (status === undefined) return `${lines[0]}\n  no operator has looked at it yet\n`
+  if (status === undefined) return `${lines[0]}\n  not reconciled by an operator yet\n`
   const facts = [
-    `${status.readyReplicas ?? 0} of ${counted(status.wishedReplicas ?? spec.replicas ?? 3, 'replica')} ready`,
-    `${status.voters ?? 0} vote`,
-    status.leader === undefined ? 'nobody leads' : `${status.leader} leads (term ${status.term ?? '?'})`,
-    `${counted(Math.round(status.announcesPerSecond ?? 0), 'announce')} a second`,
+    `${status.readyReplicas ?? 0} of ${counted(upgradeStatus(status).desiredReplicas ?? spec.replicas ?? 3, 'replica')} ready`,
+    `${counted(status.voters ?? 0, 'voter')}`,
+    status.leader === undefined ? 'no leader' : `leader ${status.leader} (term ${status.term ?? '?'})`,
+    `${counted(Math.round(status.announcesPerSecond ?? 0), 'announce')} per second`,
     ...(status.peers === undefined
       ? []
-      : [`${counted(status.peers, 'peer')} of ${counted(status.torrents ?? 0, 'torrent')}`]),
+      : [`${counted(status.peers, 'peer')} in ${counted(status.torrents ?? 0, 'torrent')}`]),
     ...(status.version === undefined ? [] : [`version ${status.version}`]),
   ]
   lines.push(`  ${facts.join(', ')}`, '')
@@ -50,7 +51,7 @@ export function statusLines(cluster: TrackerCluster, services: readonly KubeObje
   if (status.conditions?.some((c) => c.type === 'MulticastReady' && c.status === 'True'))
     lines.push(
       '',
-      `  on the nodes' link without an address: skep discover, or UDP to ${withDefaults(spec, '').multicast.group}`,
+      `  multicast on the nodes' local network: skep discover, or UDP to ${withDefaults(spec, '').multicast.group}`,
     )
   if (status.lastStep !== undefined) {
     const { kind, message, at, count } = status.lastStep
@@ -60,7 +61,7 @@ export function statusLines(cluster: TrackerCluster, services: readonly KubeObje
     )
   }
   if (status.waiting !== undefined)
-    lines.push(`  waits: ${status.waiting.reason}, since ${ago(status.waiting.since, nowMs)}`)
+    lines.push(`  waiting: ${status.waiting.reason}, started ${ago(status.waiting.since, nowMs)}`)
   return `${lines.join('\n').replaceAll(/\n{3,}/g, '\n\n')}\n`
 }
 
@@ -88,14 +89,14 @@ function announceLines(services: readonly KubeObject[]): string[] {
   const common = of('udp', 'http')
   if (own.length === 0)
     return [
-      'announce URLs, each a tier of its own; NODE: a tier for each node with a replica',
+      'announce URLs (use one tier per URL; for NODE, one tier per node that runs a replica)',
       ...table(common),
     ]
   return [
-    'announce URLs of single replicas, each a tier of its own; while one is away, another answers there',
+    'per-replica announce URLs (use one tier per URL; each fails over to another replica)',
     ...table(own),
     '',
-    'of all replicas together',
+    'shared announce URLs',
     ...table(common),
   ]
 }
@@ -119,13 +120,13 @@ function serviceRow({ metadata, spec, status }: KubeObject): string[][] {
   return where.map((url) => [
     type === 'LoadBalancer' && at.length === 0 ? 'LoadBalancer, pending' : (type ?? '?'),
     url,
-    target === undefined ? '' : `answered by ${target}`,
+    target === undefined ? '' : `served by ${target}`,
   ])
 }
 
 export const eventLines = (entries: readonly EventEntry[]): string =>
   entries.length === 0
-    ? 'nothing is remembered\n'
+    ? 'no events\n'
     : `${table(entries.map(({ at, who, what, words }) => [at.slice(0, 19), who, what, words])).join('\n')}\n`
 
 export function findingLines(findings: readonly Finding[]): string {

@@ -19,7 +19,7 @@ const DETECTION_MS = 15_000
 /** Maximum time that a per-replica Service may select an unready pod. It allows for failed writes. */
 const MAX_FAILOVER_MS = 20_000
 /** Plan reasons under which the operator must not change anything. */
-const HANDS_OFF = ['Paused', 'InvalidSpec', 'VersionSkew', 'CacheBehind', 'Deleting']
+const HANDS_OFF = ['Paused', 'InvalidSpec', 'VersionSkew', 'StaleCache', 'Deleting']
 
 export const isReady = (pod: KubeObject): boolean =>
   (pod.status as { conditions?: { type: string; status: string }[] }).conditions?.some(

@@ -463,7 +463,7 @@ export class Simulation {
     const plan = this.operator.last
     if (plan === null) return 'no pass yet'
     if (hibernated === true) return pods.length === 0 ? '' : 'pods of a cluster that is to sleep'
-    if (plan.reason !== 'Settled') return `${plan.reason}: ${plan.message}`
+    if (plan.reason !== 'Reconciled') return `${plan.reason}: ${plan.message}`
     if (pods.length !== replicas) return `${pods.length} pods`
     const set = server.get('StatefulSet', 'n', 't')
     if (set === null) return 'no StatefulSet yet'

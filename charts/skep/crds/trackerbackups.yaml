@@ -29,24 +29,24 @@ spec:
         - name: Schedule
           type: string
           jsonPath: .spec.schedule
-          description: Cron, in UTC
-        - name: Last good
+          description: Cron schedule in UTC
+        - name: Last success
           type: date
           jsonPath: .status.lastSuccess
-          description: When the last backup was whole
+          description: Time of the last successful backup
         - name: File
           type: string
           jsonPath: .status.lastFile
-          description: The last good file
+          description: File of the last successful backup
         - name: Age
           type: date
           jsonPath: .metadata.creationTimestamp
-          description: Since it was made
+          description: Time since creation
       subresources:
         status: {}
       schema:
         openAPIV3Schema:
-          description: "Snapshots of a cluster on a volume: one, or again and again."
+          description: A one-time or scheduled backup of a TrackerCluster to a volume.
           type: object
           required:
             - spec
@@ -60,7 +60,7 @@ spec:
             metadata:
               type: object
             spec:
-              description: What is backed up, when, and where to.
+              description: Source, schedule and destination of the backup.
               type: object
               required:
                 - clusterName
@@ -72,14 +72,14 @@ spec:
                   maxLength: 253
                   x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: spec.clusterName is fixed
+                      message: spec.clusterName is immutable
                 schedule:
                   description: Backup schedule in cron format, in UTC. If unset, one backup is taken immediately.
                   type: string
                   minLength: 9
                   maxLength: 100
                 suspend:
-                  description: No new backups for now. Default false.
+                  description: Suspends new backups. Defaults to false.
                   type: boolean
                   default: false
                 keep:
@@ -91,7 +91,7 @@ spec:
                   minimum: 1
                   maximum: 1000
                 storage:
-                  description: Where the files go.
+                  description: Volume that stores the backup files.
                   type: object
                   properties:
                     claimName:
@@ -107,35 +107,36 @@ spec:
                       pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
                       maxLength: 32
                     className:
-                      description: "StorageClass of the claim that is made. Default: the Kubernetes cluster's default class."
+                      description: StorageClass of the PersistentVolumeClaim that the operator creates. Defaults to the default
+                        StorageClass.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                   default:
                     size: 10Gi
             status:
-              description: What has been backed up.
+              description: Results of the most recent backups.
               type: object
               properties:
                 observedGeneration:
-                  description: The generation of the resource that this was written for.
+                  description: The metadata.generation that this status is based on.
                   type: integer
                   format: int64
                 lastSuccess:
-                  description: When the last backup was whole, RFC 3339.
+                  description: Completion time of the last successful backup (RFC 3339).
                   type: string
                 lastFile:
-                  description: The file of the last good backup.
+                  description: File name of the last successful backup.
                   type: string
                 lastBytes:
-                  description: Its size, bytes.
+                  description: Size of the last successful backup, in bytes.
                   type: integer
                   format: int64
                 lastFailure:
-                  description: "Why the last attempt failed; absent: it did not."
+                  description: Error of the last attempt. Absent if that attempt succeeded.
                   type: string
                 conditions:
-                  description: How it stands, each with a reason and a sentence.
+                  description: Current conditions of the resource.
                   type: array
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
@@ -150,7 +151,7 @@ spec:
                       - observedGeneration
                     properties:
                       type:
-                        description: Of which kind it is.
+                        description: Type of the condition.
                         type: string
                       status:
                         description: True, False or Unknown.
@@ -169,6 +170,6 @@ spec:
                         description: Time at which the condition's status last changed, in RFC 3339 format.
                         type: string
                       observedGeneration:
-                        description: The generation of the resource that this was written for.
+                        description: The metadata.generation that this status is based on.
                         type: integer
                         format: int64

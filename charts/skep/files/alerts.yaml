@@ -1,4 +1,4 @@
-# Alerts as Prometheus reads them. RUNBOOKS stands for where the runbooks are; the chart fills it in.
+# Prometheus alerting rules. The chart replaces RUNBOOKS with the URL of the runbook page.
 groups:
   - name: skep-trackers
     rules:
@@ -8,8 +8,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No replica of {{ $labels.namespace }}/{{ $labels.skep_cluster }} answers announces
-          description: No leader, or no lease. Requests wait, then fail. If a majority of the voters is gone for good, it needs a guided recovery.
+          summary: No replica of {{ $labels.namespace }}/{{ $labels.skep_cluster }} is serving announces
+          description: The cluster has no leader or no lease, so requests wait and then fail. If a majority of the voters is permanently lost, run a recovery.
           runbook_url: RUNBOOKS#skepnotserving
       - alert: SkepReplicaNotServing
         expr: skep_serving == 0
@@ -17,8 +17,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Replica {{ $labels.pod }} has not answered announces for 5 minutes
-          description: The others do its work. One more loss may leave the cluster without a majority.
+          summary: Replica {{ $labels.pod }} has not served announces for 5 minutes
+          description: The other replicas handle its traffic. One more failure may lose quorum.
           runbook_url: RUNBOOKS#skepreplicanotserving
       - alert: SkepDiskFull
         expr: skep_disk_full == 1
@@ -27,17 +27,17 @@ groups:
           severity: critical
         annotations:
           summary: The disk of {{ $labels.pod }} is full
-          description: New peers are refused with an error their clients show; known peers are still served. Make room, or let spec.storage.size grow.
+          description: New peers are rejected with an error, and known peers are still served. Free disk space, or increase spec.storage.size.
           runbook_url: RUNBOOKS#skepdiskfull
-      - alert: SkepCertificateEnds
+      - alert: SkepCertificateExpiring
         expr: skep_tls_certificate_expiry_seconds - time() < 14 * 86400
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: A certificate of {{ $labels.pod }} ({{ $labels.use }}) ends in {{ $value | humanizeDuration }}
-          description: Whoever renews it has not. After its end clients that look at certificates announce no more, and replicas that have nothing else do not hear each other.
-          runbook_url: RUNBOOKS#skepcertificateends
+          summary: A certificate of {{ $labels.pod }} ({{ $labels.use }}) expires in {{ $value | humanizeDuration }}
+          description: The certificate has not been renewed. After it expires, clients that verify certificates cannot announce, and replicas that require mutual TLS cannot connect to each other.
+          runbook_url: RUNBOOKS#skepcertificateexpiring
       - alert: SkepCertificateUnusable
         expr: skep_tls_certificate_fault == 1
         for: 10m
@@ -45,7 +45,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.pod }} cannot use the new certificate ({{ $labels.use }})"
-          description: The one before stays in force until it ends. Status says what is wrong with the files.
+          description: The previous certificate stays in use until it expires. The replica's status reports what is wrong with the files.
           runbook_url: RUNBOOKS#skepcertificateunusable
       - alert: SkepTableAlmostFull
         expr: sum by (namespace, skep_cluster, pod) (skep_peers) / sum by (namespace, skep_cluster, pod) (skep_peers_capacity) > 0.9
@@ -54,7 +54,7 @@ groups:
           severity: warning
         annotations:
           summary: The swarm table of {{ $labels.namespace }}/{{ $labels.skep_cluster }} is {{ $value | humanizePercentage }} full
-          description: When it is full, new peers are answered but not stored. Room is fixed at birth; back up and restore into a cluster with more spec.memory.
+          description: When the table is full, new peers get a response but are not stored. Its capacity is fixed at bootstrap, so back up and restore into a cluster with a larger spec.memory.
           runbook_url: RUNBOOKS#skeptablealmostfull
       - alert: SkepDatagramsDropped
         expr: rate(skep_udp_events_total{event="socket_drops"}[5m]) > 0
@@ -62,7 +62,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The kernel drops datagrams for {{ $labels.pod }}
+          summary: The kernel is dropping UDP datagrams for {{ $labels.pod }}
           description: Raise net.core.rmem_max on the nodes, or add replicas.
           runbook_url: RUNBOOKS#skepdatagramsdropped
       - alert: SkepConnectionsRefused
@@ -70,42 +70,42 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.pod }} refuses HTTP connections: it has as many as it may"
+          summary: "{{ $labels.pod }} has reached its HTTP connection limit"
           description: Add replicas, or raise max-http-connections in spec.options.
           runbook_url: RUNBOOKS#skepconnectionsrefused
-      - alert: SkepConnectionsCrowded
+      - alert: SkepPerIPConnectionLimit
         expr: increase(skep_http_events_total{event="connections_crowded"}[10m]) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.pod }} turns HTTP connections away: too many come from one address"
-          description: A flood from one address, which is kept to its share; or a proxy that is not named in trusted-proxies, and then everybody behind it is turned away.
-          runbook_url: RUNBOOKS#skepconnectionscrowded
-      - alert: SkepAnswersNotTaken
+          summary: "{{ $labels.pod }} is rejecting HTTP connections over the per-IP limit"
+          description: Either one address is flooding the tracker, or a proxy is missing from the trusted proxies, so all of its clients share one limit.
+          runbook_url: RUNBOOKS#skepperipconnectionlimit
+      - alert: SkepHTTPBufferLimit
         expr: increase(skep_http_events_total{event="overheld"}[10m]) > 0
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.pod }} closes HTTP connections whose clients do not take their answers"
-          description: Unsent answers and unread requests of all clients together reached their bound of 64 MiB. Who would add to them is closed; memory is safe.
-          runbook_url: RUNBOOKS#skepanswersnottaken
-      - alert: SkepCopyRefused
+          summary: "{{ $labels.pod }} is closing HTTP connections because clients do not read their responses"
+          description: Unsent responses and unread requests have reached the shared buffer limit of 64 MiB. Connections that would exceed it are closed, so memory use stays bounded.
+          runbook_url: RUNBOOKS#skephttpbufferlimit
+      - alert: SkepCopiedReplicaRejected
         expr: increase(skep_refused_copies_total[10m]) > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.pod }} refuses a replica that runs from a copy of a data folder"
-          description: A volume was set back to an older copy, or a replica runs twice. It neither votes nor answers; the others go on. One more loss may leave the cluster without a majority.
-          runbook_url: RUNBOOKS#skepcopyrefused
+          summary: "{{ $labels.pod }} rejected a replica that runs from a copied data directory"
+          description: A volume was rolled back to an older copy, or a replica is running twice. That replica neither votes nor serves clients. One more failure may lose quorum.
+          runbook_url: RUNBOOKS#skepcopiedreplicarejected
       - alert: SkepDiskSlow
         expr: rate(skep_log_sync_seconds_total[5m]) / rate(skep_log_syncs_total[5m]) > 0.05
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "Writing the log of {{ $labels.pod }} takes {{ $value | humanizeDuration }} each time"
-          description: Every new peer waits for the disks of a majority. Use a faster StorageClass.
+          summary: "Log writes on {{ $labels.pod }} take {{ $value | humanizeDuration }} on average"
+          description: Every new peer waits for a disk write on a majority of the voters. Use a faster StorageClass.
           runbook_url: RUNBOOKS#skepdiskslow
       - alert: SkepElections
         expr: max by (namespace, skep_cluster) (increase(skep_raft_term[15m])) > 4
@@ -113,7 +113,7 @@ groups:
           severity: warning
         annotations:
           summary: The leader of {{ $labels.namespace }}/{{ $labels.skep_cluster }} changes often
-          description: "{{ $value | humanize }} elections in 15 minutes. Look for restarts, full processors and cut networks; a longer spec.keepalive bears more."
+          description: "{{ $value | humanize }} elections in 15 minutes. Check for restarts, CPU saturation and network partitions. A longer spec.keepalive (heartbeat interval) tolerates longer delays."
           runbook_url: RUNBOOKS#skepelections
       - alert: SkepApplyLag
         expr: skep_raft_commit_index - skep_raft_applied_index > 10000
@@ -121,8 +121,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.pod }} cannot keep up: {{ $value | humanize }} entries behind"
-          description: Its answers are old. Give it more processor, or the cluster fewer announces.
+          summary: "{{ $labels.pod }} is {{ $value | humanize }} log entries behind"
+          description: The replica's responses are stale. Give it more CPU, or reduce the announce rate.
           runbook_url: RUNBOOKS#skepapplylag
   - name: skep-operator
     rules:
@@ -133,7 +133,7 @@ groups:
           severity: critical
         annotations:
           summary: TrackerCluster {{ $labels.cluster }} is not Ready
-          description: Its condition Ready says why, in a sentence. Clients may still be answered by those replicas that are there.
+          description: See the message of the Ready condition. The remaining replicas may still be serving clients.
           runbook_url: RUNBOOKS#skepclusternotready
       - alert: SkepQuorumAtRisk
         expr: skep_cluster_condition{type="QuorumAtRisk"} == 1
@@ -141,8 +141,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: One more loss and TrackerCluster {{ $labels.cluster }} has no majority
-          description: Drain no node and delete no pod of it until its condition QuorumAtRisk is False again.
+          summary: TrackerCluster {{ $labels.cluster }} loses quorum if one more voter fails
+          description: Do not drain nodes or delete the cluster's pods until the QuorumAtRisk condition is False.
           runbook_url: RUNBOOKS#skepquorumatrisk
       - alert: SkepDegraded
         expr: skep_cluster_condition{type="Degraded"} == 1
@@ -150,8 +150,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: TrackerCluster {{ $labels.cluster }} has been without some of its replicas for 15 minutes
-          description: The operator replaces what is lost by itself; its condition Degraded says what it waits for.
+          summary: TrackerCluster {{ $labels.cluster }} has been degraded for 15 minutes
+          description: See the message of the Degraded condition. The operator replaces lost replicas automatically.
           runbook_url: RUNBOOKS#skepdegraded
       - alert: SkepStalled
         expr: skep_cluster_condition{type="Stalled"} == 1
@@ -159,8 +159,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The operator gets no further with TrackerCluster {{ $labels.cluster }}
-          description: The same step again and again, or a wait that does not end. Its condition Stalled names it.
+          summary: The operator is making no progress on TrackerCluster {{ $labels.cluster }}
+          description: A step keeps repeating, or a wait has exceeded its deadline. See the message of the Stalled condition.
           runbook_url: RUNBOOKS#skepstalled
       - alert: SkepClientAddressesLost
         expr: skep_cluster_condition{type="ClientIPPreserved"} == 0
@@ -168,41 +168,41 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: TrackerCluster {{ $labels.cluster }} does not see its clients' addresses
-          description: Announces come from addresses of nodes or gateways, and are handed out with them. Peers cannot find each other.
+          summary: TrackerCluster {{ $labels.cluster }} does not see client IP addresses
+          description: Announces arrive from node or gateway addresses, which the tracker then returns as peer addresses. Peers cannot connect to each other.
           runbook_url: RUNBOOKS#skepclientaddresseslost
-      - alert: SkepMulticastFails
+      - alert: SkepMulticastNotReady
         expr: skep_cluster_condition{type="MulticastReady"} == 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: TrackerCluster {{ $labels.cluster }} does not answer requests by multicast
-          description: Its condition MulticastReady says why. Clients that know an address are served.
-          runbook_url: RUNBOOKS#skepmulticastfails
+          summary: TrackerCluster {{ $labels.cluster }} is not responding to multicast requests
+          description: See the message of the MulticastReady condition. Clients that use an announce URL are not affected.
+          runbook_url: RUNBOOKS#skepmulticastnotready
       - alert: SkepNoOperator
         expr: absent(skep_operator_leader == 1)
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: No operator works
-          description: Clusters go on serving; nothing that breaks is replaced, and nothing is scaled or upgraded.
+          summary: No Skep operator is active
+          description: Clusters keep serving, but failed replicas are not replaced, and scaling and upgrades are suspended.
           runbook_url: RUNBOOKS#skepnooperator
-      - alert: SkepOperatorRepeats
+      - alert: SkepOperatorNoProgress
         expr: increase(skep_operator_repeated_steps_total[15m]) > 20
         labels:
           severity: warning
         annotations:
-          summary: The operator repeats a step of {{ $labels.cluster }} without any change
-          description: Something else may undo what it does, such as another tool that owns the same objects.
-          runbook_url: RUNBOOKS#skepoperatorrepeats
-      - alert: SkepWatchSilent
+          summary: The operator keeps repeating a step on {{ $labels.cluster }} without effect
+          description: Another controller or tool that manages the same objects may be reverting the operator's changes.
+          runbook_url: RUNBOOKS#skepoperatornoprogress
+      - alert: SkepWatchStalled
         expr: max by (kind) (skep_operator_watch_age_seconds) > 600
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: The operator has not heard of {{ $labels.kind }} objects for 10 minutes
-          description: It does nothing on what may be old. Look at the API server, and at the operator's log.
-          runbook_url: RUNBOOKS#skepwatchsilent
+          summary: The operator's watch of {{ $labels.kind }} objects has been stalled for 10 minutes
+          description: The operator does not act on a stale cache. Check the API server and the operator's log.
+          runbook_url: RUNBOOKS#skepwatchstalled

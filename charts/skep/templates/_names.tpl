@@ -1,4 +1,4 @@
-{{/* Names and labels. Selectors are made of skep.selector alone: versions and chart names change, and would lose the pods. */}}
+{{/* Names and labels. Selectors use only skep.selector, because version and chart labels change on upgrade. */}}
 
 {{- define "skep.fullname" -}}
 {{- if .Values.fullnameOverride -}}
@@ -27,7 +27,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ include "skep.commonLabels" . }}
 {{- end -}}
 
-{{/* Of what belongs to the release but is not the operator. */}}
+{{/* Labels for resources of the release other than the operator. */}}
 {{- define "skep.commonLabels" -}}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
@@ -40,7 +40,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 
 {{- define "skep.repository" -}}
 {{- if not .Values.image.repository -}}
-{{- fail "image.repository is empty: there is no image of Skep that everybody could pull. Build one, push it to a registry that your nodes can pull from, and name it by --set image.repository=REGISTRY/skep (docs/kubernetes/install.md, 'Build the image')" -}}
+{{- fail "image.repository is empty: no public Skep image exists. Build one, push it to a registry that your nodes can reach, and pass --set image.repository=REGISTRY/skep (docs/kubernetes/install.md, 'Build the image')" -}}
 {{- end -}}
 {{- .Values.image.repository -}}
 {{- end -}}
@@ -53,25 +53,31 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- if .Values.serviceAccount.create -}}
 {{ .Values.serviceAccount.name | default (include "skep.operator" .) }}
 {{- else -}}
-{{ required "serviceAccount.name is needed when serviceAccount.create is false" .Values.serviceAccount.name }}
+{{ required "serviceAccount.name is required when serviceAccount.create is false" .Values.serviceAccount.name }}
 {{- end -}}
 {{- end -}}
 
-{{/* Namespaces that the operator looks after, with commas; empty: all. */}}
+{{/* Comma-separated namespaces that the operator watches. Empty means all. */}}
 {{- define "skep.namespaces" -}}
 {{- if eq .Values.operator.scope "namespace" -}}
 {{- .Values.operator.namespaces | default (list .Release.Namespace) | uniq | join "," -}}
 {{- else if .Values.operator.namespaces -}}
-{{- fail "operator.namespaces is only looked at with operator.scope: namespace" -}}
+{{- fail "operator.namespaces requires operator.scope: namespace" -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Not empty where clients may come by https alone. */}}
+{{/* Non-empty if clients need a passkey. cluster.passkeys takes precedence over the deprecated cluster.tickets. */}}
+{{- define "skep.passkeysRequired" -}}
+{{- $mode := ternary .Values.cluster.tickets .Values.cluster.passkeys (kindIs "invalid" .Values.cluster.passkeys) -}}
+{{- if eq (toString $mode) "required" }}true{{ end -}}
+{{- end -}}
+
+{{/* Non-empty if clients must use HTTPS. */}}
 {{- define "skep.httpsOnly" -}}{{ if eq (toString .Values.cluster.tls.mode) "required" }}yes{{ end }}{{- end -}}
 
 {{/*
-Where agents dial, so that devices reach them through the cluster; empty: its replicas do not let them in, which takes a client key
-or options.relay-agents: anyone, or nobody here can tell which name its certificate has.
+Relay URL through which remote devices reach the agents. Empty if the replicas would reject the agents (they need a client key
+or options.relay-agents: anyone), or if the chart cannot know the name in the certificate.
 */}}
 {{- define "skep.relay" -}}
 {{- $whose := toString (index (.Values.cluster.options | default dict) "relay-agents") -}}
@@ -89,12 +95,12 @@ or options.relay-agents: anyone, or nobody here can tell which name its certific
 {{- end -}}
 {{- end -}}
 
-{{/* Secret with the authority that the operator makes for clients; empty: people or cert-manager keep the certificate. */}}
+{{/* Secret with the operator-issued CA for clients. Empty if the user or cert-manager provides the certificate. */}}
 {{- define "skep.ownAuthority" -}}
 {{- if not (or .Values.cluster.tls.secretName .Values.certManager.issuerRef) -}}{{ include "skep.cluster" . }}-tls{{- end -}}
 {{- end -}}
 
-{{/* Locked in: no root, no capability, nothing writable. */}}
+{{/* Restricted security context: non-root, no capabilities, read-only root file system. */}}
 {{- define "skep.podSecurity" -}}
 runAsNonRoot: true
 runAsUser: 10001
@@ -110,7 +116,7 @@ capabilities:
   drop: [ALL]
 {{- end -}}
 
-{{/* What is common to the small pods of hooks and tests. */}}
+{{/* Pod settings shared by hooks and tests. */}}
 {{- define "skep.smallPod" -}}
 restartPolicy: Never
 enableServiceLinks: false

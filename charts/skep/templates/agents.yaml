@@ -13,14 +13,14 @@ labels:
 {{- with .Values.agents }}
 {{- if gt (int .replicas) 0 }}
 {{- if not $.Values.cluster.create }}
-{{- fail "agents announce to the cluster of this release: set cluster.create, or agents.replicas to 0" }}
+{{- fail "agents require this release's cluster: set cluster.create, or set agents.replicas to 0" }}
 {{- end }}
-{{- if and (eq (toString $.Values.cluster.tickets) "required") (not .clientKeySecret) }}
-{{- fail "cluster.tickets is required: agents need agents.clientKeySecret, a Secret whose entry client.key is the key that `skep ctl keys add agents --json` prints (docs/kubernetes/agents.md)" }}
+{{- if and (include "skep.passkeysRequired" $) (not .clientKeySecret) }}
+{{- fail "cluster.passkeys is required, so agents need agents.clientKeySecret: a Secret whose client.key entry holds the key from `skep ctl keys add agents --json` (docs/kubernetes/agents.md)" }}
 {{- end }}
-{{- /* A certificate that people or cert-manager keep does not name the Service: name its URL by agents.tracker, or they ask by UDP. */ -}}
+{{- /* A user-provided or cert-manager certificate may not cover the Service name, so agents use UDP unless agents.tracker is set. */ -}}
 {{- $https := and (include "skep.httpsOnly" $) (include "skep.ownAuthority" $) (not .tracker) }}
-# Each agent's own name, by which it stays the same when its pod is another one.
+# Headless Service that gives each agent a stable DNS name.
 apiVersion: v1
 kind: Service
 metadata:
@@ -34,8 +34,8 @@ spec:
     - name: peers
       port: 6881
 ---
-# Peer agents. They find the trackers by their Service, and each other by the trackers alone. Commands are given within the pod,
-# where the program finds the agent and its token by itself: the control port is on loopback.
+# Agents reach the trackers through their Service and find each other only through the trackers. The control port listens on
+# loopback, so run agent commands inside the pod, where they find the agent and its token automatically.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -56,9 +56,9 @@ spec:
         {{- include "skep.agentSelector" $ | nindent 8 }}
     spec:
       automountServiceAccountToken: false
-      # Variables named after Services would look like options.
+      # Service link variables could be mistaken for SKEP_* options.
       enableServiceLinks: false
-      # Trackers are told that it leaves, and its files are synced.
+      # Allows time to send stopped announces and sync files.
       terminationGracePeriodSeconds: 60
       {{- with $.Values.image.pullSecrets }}
       imagePullSecrets:
@@ -90,7 +90,7 @@ spec:
             {{- with include "skep.relay" $ }}
             - --relay={{ . }}
             {{- end }}
-            # Beyond the trackers nobody is asked: the DHT is the Internet's, and pods have no local network.
+            # Use only the trackers: the DHT is public, and pods have no local network for LSD.
             - --dht=off
             - --lsd=off
             {{- with .limits.down }}
@@ -110,7 +110,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
-            # As variables, so that commands in the pod know them, too.
+            # Set as environment variables so that commands run in the pod also see them.
             - name: SKEP_AGENT_DATA_DIR
               value: /data/agent
             - name: SKEP_AGENT_DOWNLOAD_DIR
@@ -201,7 +201,7 @@ spec:
             storage: {{ .storage.size }}
 {{- if $.Values.networkPolicy.enabled }}
 ---
-# Peers come from anywhere, as they do to any client; /metrics is for those who may read the operator's.
+# Peers may connect from anywhere. /metrics is restricted like the operator's metrics.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

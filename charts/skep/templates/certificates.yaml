@@ -1,6 +1,6 @@
 {{- /*
-Certificates by cert-manager, which renews them; replicas follow the Secret without a restart. Without it the operator makes
-certificates of its own: a template that made them would make new ones with each upgrade.
+Certificates that cert-manager issues and renews. Replicas reload the Secret without a restart. Without cert-manager, the
+operator issues the certificates, because a template would regenerate them on every upgrade.
 */ -}}
 {{- define "skep.certificate" -}}{{ include "skep.cluster" . }}-certificate{{- end -}}
 {{- define "skep.replicaCertificate" -}}{{ include "skep.cluster" . }}-replica-certificate{{- end -}}
@@ -13,7 +13,7 @@ labels:
 {{- end -}}
 {{- with .Values.certManager }}
 {{- if and (or .issuerRef .replicaIssuerRef) (not $.Values.cluster.create) }}
-{{- fail "certManager makes certificates for the cluster of this release: set cluster.create" }}
+{{- fail "certManager requires this release's cluster: set cluster.create" }}
 {{- end }}
 {{- if .issuerRef }}
 apiVersion: cert-manager.io/v1
@@ -25,7 +25,7 @@ spec:
   secretName: {{ include "skep.certificate" $ }}
   issuerRef:
     {{- toYaml .issuerRef | nindent 4 }}
-  {{- if not .dnsNames }}{{ fail "certManager.dnsNames: name the hosts by which clients reach the tracker" }}{{ end }}
+  {{- if not .dnsNames }}{{ fail "certManager.dnsNames: list the host names that clients use to reach the tracker" }}{{ end }}
   dnsNames:
     {{- toYaml .dnsNames | nindent 4 }}
   privateKey:
@@ -34,7 +34,7 @@ spec:
 {{- end }}
 {{- if .replicaIssuerRef }}
 {{- if eq (toJson .issuerRef) (toJson .replicaIssuerRef) }}
-{{- fail "certManager.replicaIssuerRef must be another issuer than issuerRef: whoever got a certificate for clients would be a replica" }}
+{{- fail "certManager.replicaIssuerRef must differ from issuerRef: otherwise a client-facing certificate could authenticate as a replica" }}
 {{- end }}
 ---
 apiVersion: cert-manager.io/v1

@@ -1,7 +1,6 @@
 {{- /*
-The TrackerCluster. Whatever stands below cluster: and is no setting of the chart goes into spec as it is, so that each field of
-the resource can be given as a value; what is empty is left out, so that the defaults of the resource hold. But no denied networks
-are a wish, too: without it the last list stays in force.
+The TrackerCluster. Every value under cluster: that is not a chart setting is copied to the spec. Empty values are omitted so
+that the CRD defaults apply. An empty denyNetworks list is kept, because omitting it would leave the previous list active.
 */ -}}
 {{- define "skep.prune" -}}
 {{- $kept := dict -}}
@@ -20,24 +19,26 @@ are a wish, too: without it the last list stays in force.
 {{- if .Values.cluster.create }}
 {{- $namespaces := include "skep.namespaces" . }}
 {{- if and $namespaces (not (has .Release.Namespace (splitList "," $namespaces))) }}
-{{- fail (printf "cluster.create: the operator does not look after the namespace %s; name it in operator.namespaces" .Release.Namespace) }}
+{{- fail (printf "cluster.create: the operator does not watch the namespace %s; add it to operator.namespaces" .Release.Namespace) }}
 {{- end }}
 {{- $given := omit .Values.cluster "create" "name" "labels" "annotations" "deleteFirst" }}
 {{- $image := dict "repository" .Values.image.repository "tag" (.Values.image.tag | default .Chart.AppVersion) "pullPolicy" .Values.image.pullPolicy "pullSecrets" .Values.image.pullSecrets }}
 {{- $spec := include "skep.prune" (mergeOverwrite (dict "image" $image) (deepCopy $given)) | fromYaml }}
-{{- /* YAML takes a bare on or off for a boolean. */ -}}
+{{- /* YAML parses an unquoted on or off as a boolean. */ -}}
 {{- if kindIs "bool" $spec.allowPrivate }}{{ $_ := set $spec "allowPrivate" (ternary "on" "off" $spec.allowPrivate) }}{{ end }}
-{{- if kindIs "bool" $spec.tickets }}{{ $_ := set $spec "tickets" "off" }}{{ end }}
+{{- range list "passkeys" "tickets" }}
+{{- if kindIs "bool" (get $spec .) }}{{ $_ := set $spec . "off" }}{{ end }}
+{{- end }}
 {{- range compact (list $spec.tls $spec.replicaTls) }}
 {{- if kindIs "bool" .mode }}{{ $_ := set . "mode" "off" }}{{ end }}
 {{- end }}
-{{- /* What cert-manager makes is a Secret like any other. */ -}}
+{{- /* The operator treats a Secret from cert-manager like any user-provided Secret. */ -}}
 {{- if .Values.certManager.issuerRef }}
-{{- if ($spec.tls).secretName }}{{ fail "certManager.issuerRef makes the certificate that cluster.tls.secretName names already: give one of them" }}{{ end }}
+{{- if ($spec.tls).secretName }}{{ fail "certManager.issuerRef and cluster.tls.secretName are mutually exclusive: set only one of them" }}{{ end }}
 {{- $_ := set $spec "tls" (mergeOverwrite (dict "secretName" (include "skep.certificate" .)) ($spec.tls | default dict)) }}
 {{- end }}
 {{- if .Values.certManager.replicaIssuerRef }}
-{{- if ($spec.replicaTls).secretName }}{{ fail "certManager.replicaIssuerRef makes the certificate that cluster.replicaTls.secretName names already: give one of them" }}{{ end }}
+{{- if ($spec.replicaTls).secretName }}{{ fail "certManager.replicaIssuerRef and cluster.replicaTls.secretName are mutually exclusive: set only one of them" }}{{ end }}
 {{- $_ := set $spec "replicaTls" (mergeOverwrite (dict "secretName" (include "skep.replicaCertificate" .)) ($spec.replicaTls | default dict)) }}
 {{- end }}
 apiVersion: skep.dev/v1alpha1

@@ -6,7 +6,7 @@ metadata:
   labels:
     {{- include "skep.labels" . | nindent 4 }}
 spec:
-  # The replica that holds the Lease acts; the others wait to take over.
+  # The pod that holds the Lease is active. The others are on standby.
   replicas: {{ .Values.operator.replicas }}
   selector:
     matchLabels:
@@ -24,7 +24,7 @@ spec:
       {{- end }}
     spec:
       serviceAccountName: {{ include "skep.serviceAccount" . }}
-      # Variables named after Services would look like options.
+      # Service link variables could be mistaken for SKEP_* options.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       {{- with .Values.image.pullSecrets }}
@@ -91,7 +91,7 @@ spec:
       affinity:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      # Better not both on the machine that is lost.
+      # Prefer different nodes, so that one node failure does not stop all operator pods.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -115,7 +115,7 @@ spec:
       {{- include "skep.selector" . | nindent 6 }}
 {{- end }}
 ---
-# For Prometheus alone.
+# Used only for scraping metrics.
 apiVersion: v1
 kind: Service
 metadata:

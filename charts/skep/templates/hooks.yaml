@@ -1,7 +1,7 @@
 {{- /*
-What a release cannot do by itself. Helm installs crds/ but never upgrades them, so that a Job does it before each upgrade; and it
-deletes the operator before the TrackerCluster, whose finalizer nobody would answer any more, so that a Job deletes the cluster
-first and waits. Their rights come and go with them: the operator itself may neither change definitions nor delete clusters.
+Helm hooks. Helm installs crds/ but never upgrades them, so a Job applies them before each upgrade. On uninstall, Helm would
+delete the operator before it can finalize the TrackerCluster, so a Job deletes the cluster first and waits. Each Job has its
+own temporary RBAC permissions: the operator itself can neither change CRDs nor delete clusters.
 */ -}}
 {{- define "skep.hookMeta" -}}
 {{- if not (hasPrefix "Cluster" (.kind | default "")) }}

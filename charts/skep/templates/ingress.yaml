@@ -1,10 +1,10 @@
 {{- define "skep.behindProxy" -}}
 {{- $http := .Values.cluster.services.http }}
 {{- if not .Values.cluster.create }}
-{{- fail "ingress and gateway lead to the cluster of this release: set cluster.create" }}
+{{- fail "ingress and gateway require this release's cluster: set cluster.create" }}
 {{- end }}
 {{- if not $http.trustedProxies }}
-{{- fail "cluster.services.http.trustedProxies: name the networks of the proxies in front (such as the pods of the Ingress controller); without it every peer would seem to have the proxy's address, and be handed out with it" }}
+{{- fail "cluster.services.http.trustedProxies: list the CIDR ranges of your proxies (such as the Ingress controller's pods); otherwise the tracker would record the proxy's address for every peer" }}
 {{- end }}
 {{- end -}}
 {{- if .Values.ingress.enabled }}
@@ -33,7 +33,7 @@ spec:
         {{- toYaml $.Values.ingress.hosts | nindent 8 }}
   {{- end }}
   rules:
-    {{- range required "ingress.hosts needs at least one host" .Values.ingress.hosts }}
+    {{- range required "ingress.hosts requires at least one host" .Values.ingress.hosts }}
     - host: {{ . | quote }}
       http:
         paths:
@@ -66,7 +66,7 @@ metadata:
   {{- end }}
 spec:
   parentRefs:
-    {{- toYaml (required "gateway.parentRefs needs the Gateway" .Values.gateway.parentRefs) | nindent 4 }}
+    {{- toYaml (required "gateway.parentRefs requires at least one Gateway" .Values.gateway.parentRefs) | nindent 4 }}
   {{- with .Values.gateway.hostnames }}
   hostnames:
     {{- toYaml . | nindent 4 }}

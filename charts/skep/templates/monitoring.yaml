@@ -21,7 +21,7 @@ spec:
     - port: metrics
       interval: {{ .interval }}
 ---
-# Every cluster that the operator looks after; its Services have these labels wherever they are.
+# Selects the Services of every cluster that the operator manages, in any namespace.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -46,7 +46,7 @@ spec:
     - port: http
       path: /metrics
       interval: {{ .interval }}
-      # Pods are asked by their addresses, which no certificate names; nothing secret is sent there.
+      # Pods are scraped by IP address, which the certificate does not cover. The requests contain no secrets.
       tlsConfig:
         insecureSkipVerify: true
       relabelings:
@@ -56,7 +56,7 @@ spec:
         - sourceLabels: [__meta_kubernetes_service_label_skep_dev_cluster]
           targetLabel: skep_cluster
 ---
-# Multicast sidecars, which no Service leads to: of those replicas that have one.
+# Scrapes the multicast sidecars, which have no Service.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

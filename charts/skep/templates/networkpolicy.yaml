@@ -1,5 +1,5 @@
 {{- if .Values.networkPolicy.enabled }}
-# The operator: asked by nobody but Prometheus and the kubelet. What it may ask is not limited: the API server's address is not known here.
+# Operator: only Prometheus and the kubelet need to connect. Egress is unrestricted because the API server's address is unknown.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -23,16 +23,16 @@ spec:
 {{- if .Values.cluster.create }}
 {{- $cluster := include "skep.cluster" . }}
 {{- /*
-Policies do not hold for pods on their nodes' network, and know them by the nodes' addresses alone. While a cluster goes there or
-comes back, some replicas are pods among pods and have to let the others in: from the nodes that are named, or else from anywhere.
-What they say to each other is encrypted, and the control API asks for its token, as on the nodes themselves.
+NetworkPolicies do not apply to host-network pods, and see their traffic as coming from the node. While a cluster migrates to or
+from host networking, the replicas on the pod network must accept the others: from networkPolicy.nodes if set, otherwise from
+anywhere. Replica traffic is still encrypted, and the control API still requires a token.
 */ -}}
 {{- $nodes := .Values.networkPolicy.nodes }}
 {{- $open := and (or .Values.cluster.hostNetwork .Values.cluster.multicast.enabled) (not $nodes) }}
 ---
-# The replicas: clients reach UDP and HTTP from anywhere; the port between replicas only replicas of this cluster; the control
-# API those, the operator, and this cluster's Jobs. Out goes what replicas say to each other, and questions for names: answers
-# to clients belong to connections that came in.
+# Replicas: the UDP and HTTP ports are open to clients. The replica port is open only to this cluster's replicas. The control API
+# is open to the replicas, the operator and this cluster's Jobs. Egress is limited to other replicas and DNS; responses to
+# clients are allowed as part of inbound connections.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

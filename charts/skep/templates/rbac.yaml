@@ -1,28 +1,28 @@
 {{- /*
-What the operator may do, and nothing else: docs/kubernetes/rbac.md says why of each line. With operator.scope: namespace these are
-Roles in the namespaces that it looks after, and it can see nothing of the others.
+The operator's permissions. docs/kubernetes/rbac.md explains each rule. With operator.scope: namespace, they are granted by
+Roles in the watched namespaces only.
 */ -}}
 {{- define "skep.rules" -}}
-# Our own resources: what is wished, and finalizers and annotations of it.
+# Read Skep's custom resources, and update their finalizers and annotations.
 - apiGroups: [skep.dev]
   resources: [trackerclusters, torrentpolicies, trackerbackups]
   verbs: [get, list, watch, patch]
-# What has been reached. No right on spec comes with it.
+# Write the status. This grants no access to the spec.
 - apiGroups: [skep.dev]
   resources: [trackerclusters/status, torrentpolicies/status, trackerbackups/status]
   verbs: [update]
-# The replicas' pods come from a StatefulSet; it is never deleted by us, it goes with its owner.
+# The operator never deletes the StatefulSet. It is garbage-collected with its owner.
 - apiGroups: [apps]
   resources: [statefulsets]
   verbs: [get, list, watch, create, patch]
 - apiGroups: [""]
   resources: [configmaps, serviceaccounts]
   verbs: [get, list, watch, create, patch]
-# Those of single replicas are turned to others, and deleted when they are wished for no more.
+# Per-replica Services are retargeted on failover and deleted when no longer needed.
 - apiGroups: [""]
   resources: [services]
   verbs: [get, list, watch, create, patch, delete]
-# Network keys and certificates: made, renewed, and read to ask the replicas. By name alone: whoever may list Secrets reads all.
+# Create, renew and read network keys and certificates. There is no list permission, because it would expose every Secret.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [create]
@@ -33,32 +33,32 @@ Roles in the namespaces that it looks after, and it can see nothing of the other
     {{- toYaml . | nindent 4 }}
   {{- end }}
   verbs: [get, patch]
-# Pods are replaced one by one, in the order that Raft allows.
+# Replace pods one at a time, in an order that preserves quorum.
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, watch, delete]
 - apiGroups: [""]
   resources: [pods/eviction]
   verbs: [create]
-# Volumes: made for backups, grown, and deleted only after Raft has said that their member is gone.
+# Create backup volumes, expand volumes, and delete a volume after its member has been removed from Raft.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, watch, create, patch, delete]
-# Which replicas clients reach.
+# Observe which replicas receive client traffic.
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch]
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch]
-# Backup, restore, recovery.
+# Run backup, restore and recovery Jobs.
 - apiGroups: [batch]
   resources: [jobs, cronjobs]
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
-# Whether the namespace of a cluster lets its pods onto the nodes' network, which multicast needs.
+# Check whether Pod Security allows host networking, which multicast requires.
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [get]
@@ -72,13 +72,13 @@ Roles in the namespaces that it looks after, and it can see nothing of the other
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  # Not of a namespace: two releases of one name must not take each other's.
+  # Cluster-scoped, so the name must be unique among releases with the same name.
   name: {{ .Release.Namespace }}-{{ $operator }}
   labels:
     {{- $labels | nindent 4 }}
 rules:
   {{- $rules | nindent 2 }}
-  # Whether there is a node for each replica, which multicast needs.
+  # Check that there is one node per replica, which multicast requires.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list]
@@ -129,7 +129,7 @@ subjects:
 {{- end }}
 {{- end }}
 ---
-# Which of the operator's pods acts. Only its own Lease; creating cannot be limited by name.
+# Leader election. Access is limited to the operator's own Lease, except for create, which RBAC cannot limit by name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -164,7 +164,7 @@ subjects:
 {{- end }}
 {{- if .Values.rbac.aggregate }}
 ---
-# For people: whoever may edit or view a namespace may do so with our resources. The operator gets nothing by these.
+# Extend the built-in edit and view roles to Skep's custom resources. These grant nothing to the operator.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -70,7 +70,7 @@ async function secured(world: World, torrent: string): Promise<void> {
   })
   await turn(world, PODS.length, {
     'cluster.tls.mode': 'required',
-    'cluster.tickets': 'optional',
+    'cluster.passkeys': 'optional',
     'agents.clientKeySecret': KEY,
   })
   await waitFor('an announce by https', 240, async () => {

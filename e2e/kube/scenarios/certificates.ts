@@ -166,7 +166,7 @@ export const certificates: Scenario = {
       world,
       'network key -> certificates',
       () =>
-        setSpec(world, { tls: { mode: 'optional' }, replicaTls: { mode: 'required' }, tickets: 'optional' }),
+        setSpec(world, { tls: { mode: 'optional' }, replicaTls: { mode: 'required' }, passkeys: 'optional' }),
       () => flagged(world, '--replica-tls=required', true),
     )
     await waitFor('CertificatesReady', 60, async () => {
@@ -205,7 +205,7 @@ export const certificates: Scenario = {
     }
   },
   async end(world) {
-    await setSpec(world, { tls: null, replicaTls: null, tickets: 'off' })
+    await setSpec(world, { tls: null, replicaTls: null, passkeys: 'off' })
     await flagged(world, '--replica-tls', false)
     await flagged(world, '--tls', false)
   },

@@ -1,8 +1,9 @@
-{{- /* Who asks for tickets has none for a test: skep ctl tickets add, then skep announce with its URL. */ -}}
-{{- if and .Values.cluster.create (ne (toString .Values.cluster.tickets) "required") }}
+{{- /* Skipped if passkeys are required, because the test has none. Create a passkey and run skep announce with its URL instead. */ -}}
+{{- if and .Values.cluster.create (not (include "skep.passkeysRequired" .)) }}
+{{- $timeout := .Values.tests.patienceSeconds | default .Values.tests.timeoutSeconds }}
 {{- $https := include "skep.httpsOnly" . }}
 {{- $authority := include "skep.ownAuthority" . }}
-# helm test: two peers are announced over UDP and over HTTP, and each must be told of the other.
+# helm test: announces two peers over UDP and HTTP, and checks that each is returned to the other.
 {{- $cluster := include "skep.cluster" . }}
 {{- $services := .Values.cluster.services }}
 apiVersion: v1
@@ -20,14 +21,14 @@ metadata:
 spec:
   {{- include "skep.smallPod" . | nindent 2 }}
   automountServiceAccountToken: false
-  activeDeadlineSeconds: {{ add (int .Values.tests.patienceSeconds) 120 }}
+  activeDeadlineSeconds: {{ add (int $timeout) 120 }}
   containers:
     - name: announce
       image: {{ include "skep.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       args:
         - announce
-        - --patience={{ .Values.tests.patienceSeconds }}
+        - --patience={{ $timeout }}
         - udp://{{ $cluster }}-udp.{{ .Release.Namespace }}:{{ $services.udp.port | default 6969 }}
         {{- if or (not $https) $authority }}
         - {{ ternary "https" "http" (ne $https "") }}://{{ $cluster }}-http.{{ .Release.Namespace }}:{{ $services.http.port | default 8168 }}/announce

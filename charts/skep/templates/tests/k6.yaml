@@ -1,5 +1,5 @@
 {{- if and .Values.cluster.create .Values.tests.k6.enabled }}
-# helm test: k6 loads the cluster over UDP. A container of ours beside it speaks UDP for its scripts, and brings them along.
+# helm test: runs a k6 load test over UDP. Skep containers provide the scripts and a bridge that sends their UDP requests.
 {{- $cluster := include "skep.cluster" . }}
 {{- $k6 := .Values.tests.k6 }}
 apiVersion: batch/v1
@@ -35,7 +35,7 @@ spec:
           volumeMounts:
             - name: k6
               mountPath: /k6
-        # Runs as long as k6 does.
+        # Sidecar that runs until k6 exits.
         - name: bridge
           image: {{ include "skep.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
