@@ -5,10 +5,10 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { withDefaults } from '../operator/model/settle.ts'
+import { withDefaults } from '../operator/model/defaults.ts'
 import { definitions, type Schema } from './crd.ts'
 import { differing, plainFiles, ROOT } from './generate.ts'
-import { fieldsOf, readTypes } from './types-text.ts'
+import { fieldsOf, readTypes } from './types-parser.ts'
 
 const types = readFileSync(join(ROOT, 'operator/model/types.ts'), 'utf8')
 const crds = definitions(types)

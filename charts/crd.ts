@@ -4,7 +4,7 @@
 
 import { GROUP, VERSION } from '../operator/model/types.ts'
 import { COMMON_DESCRIPTIONS, EXTRAS, type Extra } from './crd-rules.ts'
-import { type Field, fieldsOf, readTypes, type Shape } from './types-text.ts'
+import { type Field, fieldsOf, readTypes, type Shape } from './types-parser.ts'
 
 export type Schema = Record<string, unknown>
 export type Crd = { readonly file: string; readonly object: Record<string, unknown> }

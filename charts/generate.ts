@@ -11,7 +11,7 @@ import { crdReference } from './crd-reference.ts'
 import { dashboard } from './dashboard.ts'
 import { manifests } from './manifests.ts'
 import { readme, valuesSchema } from './values.ts'
-import { yamlText } from './yaml-text.ts'
+import { yamlText } from './yaml.ts'
 
 export const ROOT = join(import.meta.dirname, '..')
 export const CHART = join(ROOT, 'charts/skep')

@@ -4,8 +4,8 @@
 
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import type { Manifest } from './yaml-text.ts'
-import { parseAll, yamlText } from './yaml-text.ts'
+import type { Manifest } from './yaml.ts'
+import { parseAll, yamlText } from './yaml.ts'
 
 const run = promisify(execFile)
 const NAMESPACE = 'skep-system'

@@ -8,7 +8,7 @@ import { keysOf } from './desired/secret.ts'
 import type { Step } from './model/steps.ts'
 import type { TrackerCluster } from './model/types.ts'
 import { observe } from './observe.ts'
-import { decide } from './plan/decided.ts'
+import { decide } from './plan/decisions.ts'
 import { putCluster, putPods, type TestWorld, testWorld } from './world.case.ts'
 
 const step = async (

@@ -9,9 +9,10 @@ import { job, type RestoreSource } from './desired/jobs.ts'
 import { desiredObjects, hashed } from './desired/objects.ts'
 import { keySecret, keysOf } from './desired/secret.ts'
 import { claimSpec } from './desired/statefulset.ts'
-import type { Observed } from './model/facts.ts'
+import { withDefaults } from './model/defaults.ts'
 import { FINALIZER, labels } from './model/labels.ts'
 import { claimName, configName, jobName } from './model/names.ts'
+import type { Observed } from './model/observed.ts'
 import {
   ApiError,
   CONFLICT,
@@ -20,7 +21,6 @@ import {
   type MemberResponse,
   type WatchedKind,
 } from './model/ports.ts'
-import { withDefaults } from './model/settle.ts'
 import type { Decisions, Step } from './model/steps.ts'
 import type { TrackerBackup, TrackerCluster } from './model/types.ts'
 import { addressOf, existingState } from './observe.ts'

@@ -10,8 +10,8 @@ import { createConnectTransport } from '@connectrpc/connect-node'
 import { pinnedAgent } from '@skep/cli/pinned.ts'
 import { controlToken } from '@skep/wire/network-key.ts'
 import { Cluster, Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { MemberReport, RaftMember } from './model/facts.ts'
 import { CONTROL_PORT, SIDECAR_PORT } from './model/names.ts'
+import type { MemberReport, RaftMember } from './model/observed.ts'
 import type { MemberAddress, MemberResponse, Members } from './model/ports.ts'
 
 /** Timeout for status requests. It is short because a reconcile waits for the slowest replica. */

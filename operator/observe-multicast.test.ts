@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SIDECAR } from './desired/sidecar.ts'
-import type { ObservedMulticast, ObservedStatefulSet } from './model/facts.ts'
+import type { ObservedMulticast, ObservedStatefulSet } from './model/observed.ts'
 import type { KubeObject } from './model/ports.ts'
 import type { TrackerCluster, TrackerClusterSpec } from './model/types.ts'
 import { observeMulticast } from './observe-multicast.ts'

@@ -3,10 +3,10 @@
 // enabled or the cluster may grow. Lacking permission to read them is not an error.
 
 import { SIDECAR } from './desired/sidecar.ts'
-import type { ObservedMulticast, ObservedPod, ObservedStatefulSet } from './model/facts.ts'
+import { type ResolvedSpec, withDefaults } from './model/defaults.ts'
 import { CLUSTER_LABEL, PART_LABEL } from './model/labels.ts'
+import type { ObservedMulticast, ObservedPod, ObservedStatefulSet } from './model/observed.ts'
 import type { KubeObject, MemberAddress } from './model/ports.ts'
-import { type ResolvedSpec, withDefaults } from './model/settle.ts'
 import type { TrackerCluster } from './model/types.ts'
 import { memoryOf, type World } from './world.ts'
 

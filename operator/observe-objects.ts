@@ -1,8 +1,10 @@
-// Pure functions that convert Kubernetes objects to the observed state in model/facts.ts, with defaults for
-// absent fields.
+// Pure functions that convert Kubernetes objects to the observed state in model/observed.ts, with defaults
+// for absent fields.
 
 import { modesOf } from './desired/certificates.ts'
 import { SIDECAR } from './desired/sidecar.ts'
+import { ORDINAL_LABEL, POD_LABEL, PURPOSE_LABEL, SIZE_ANNOTATION } from './model/labels.ts'
+import { ordinalOf } from './model/names.ts'
 import type {
   JobPurpose,
   ObservedClaim,
@@ -11,9 +13,7 @@ import type {
   ObservedReplicaService,
   ObservedService,
   ObservedStatefulSet,
-} from './model/facts.ts'
-import { ORDINAL_LABEL, POD_LABEL, PURPOSE_LABEL, SIZE_ANNOTATION } from './model/labels.ts'
-import { ordinalOf } from './model/names.ts'
+} from './model/observed.ts'
 import type { KubeObject } from './model/ports.ts'
 import { bytesOf, epochMs } from './model/units.ts'
 

@@ -1,5 +1,5 @@
-// Collects a cluster's observed state (model/facts.ts) from the caches, its Secrets and each replica's status
-// API. If a replica does not respond, its last report is used together with its age.
+// Collects a cluster's observed state (model/observed.ts) from the caches, its Secrets and each replica's
+// status API. If a replica does not respond, its last report is used together with its age.
 
 import { hkdfSync } from 'node:crypto'
 import { networkKeyName } from '@skep/wire/network-key.ts'
@@ -9,6 +9,9 @@ import { difference } from './desired/drift.ts'
 import { desiredObjects, type ExistingState, type Generators } from './desired/objects.ts'
 import { keysOf } from './desired/secret.ts'
 import { volumeTemplateOf } from './desired/statefulset.ts'
+import { withDefaults, withRepository } from './model/defaults.ts'
+import { CLUSTER_LABEL, identity } from './model/labels.ts'
+import { configName, keyName, udpName } from './model/names.ts'
 import type {
   Drift,
   ObjectKind,
@@ -17,11 +20,8 @@ import type {
   ObservedKey,
   ObservedMember,
   ObservedPod,
-} from './model/facts.ts'
-import { CLUSTER_LABEL, identity } from './model/labels.ts'
-import { configName, keyName, udpName } from './model/names.ts'
+} from './model/observed.ts'
 import type { Api, KubeObject, MemberAddress } from './model/ports.ts'
-import { withDefaults, withRepository } from './model/settle.ts'
 import type { Decisions } from './model/steps.ts'
 import type { TrackerCluster } from './model/types.ts'
 import { observeMulticast } from './observe-multicast.ts'
@@ -34,7 +34,7 @@ import {
   observeStatefulSet,
   readyEndpoints,
 } from './observe-objects.ts'
-import { decide } from './plan/decided.ts'
+import { decide } from './plan/decisions.ts'
 import { type ClusterMemory, memoryOf, type World } from './world.ts'
 
 const SERVICE_OF_SLICE = 'kubernetes.io/service-name'

@@ -2,9 +2,9 @@
 // only a cache, so losing it in a restart is harmless.
 
 import type { MakeCertificate } from './desired/certificates.ts'
-import { newWriteTracker, type WriteTracker } from './kube/written.ts'
-import type { MemberReport } from './model/facts.ts'
+import { newWriteTracker, type WriteTracker } from './kube/recent-writes.ts'
 import { identity } from './model/labels.ts'
+import type { MemberReport } from './model/observed.ts'
 import type { Api, KubeObject, Members } from './model/ports.ts'
 import type { TrackerCluster } from './model/types.ts'
 

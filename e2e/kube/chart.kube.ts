@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { needKubeTools } from '@skep/testing/tools/tools.ts'
 import { CHART, differing, RENDERED, ROOT, renderedFiles } from '../../charts/generate.ts'
 import { render } from '../../charts/manifests.ts'
-import { type Manifest, parseAll } from '../../charts/yaml-text.ts'
+import { type Manifest, parseAll } from '../../charts/yaml.ts'
 
 const run = promisify(execFile)
 const { helm3, helm4, kubectl } = await needKubeTools()

@@ -3,10 +3,10 @@
 // files after a successful backup. The claim has no owner reference, so backups outlive both the cluster and
 // the TrackerBackup.
 
+import type { ResolvedSpec } from '../model/defaults.ts'
 import { BACKUP_LABEL, labels, ownedBy } from '../model/labels.ts'
 import { accountName, CONTROL_PORT, podName, replicasName } from '../model/names.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { ResolvedSpec } from '../model/settle.ts'
 import type { TrackerBackup, TrackerCluster } from '../model/types.ts'
 import { PUBLIC_CERTIFICATE, publicCertificate } from './certificates.ts'
 import { KEY_FOLDER } from './config.ts'

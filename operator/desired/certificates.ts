@@ -3,11 +3,11 @@
 // a server certificate does not grant cluster membership. The CA key stays in the Secret and is never
 // mounted. The clock and the certificate issuer are passed in.
 
-import type { CertificatePurpose } from '../model/facts.ts'
+import type { ResolvedSpec } from '../model/defaults.ts'
 import { NAMES_ANNOTATION, owned, RENEW_ANNOTATION } from '../model/labels.ts'
 import { certificateName, httpName, replicasName } from '../model/names.ts'
+import type { CertificatePurpose } from '../model/observed.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { ResolvedSpec } from '../model/settle.ts'
 import type { TlsMode, TrackerCluster } from '../model/types.ts'
 import { epochMs, fingerprint, rfc3339 } from '../model/units.ts'
 

@@ -3,7 +3,7 @@
 // new cluster, permission to bootstrap. Cluster-wide settings are only initial values here: after bootstrap
 // they live in the Raft log.
 
-import type { ObservedConfig } from '../model/facts.ts'
+import type { ResolvedSpec } from '../model/defaults.ts'
 import { owned } from '../model/labels.ts'
 import {
   CONTROL_PORT,
@@ -13,8 +13,8 @@ import {
   REPLICA_PORT,
   replicaAddress,
 } from '../model/names.ts'
+import type { ObservedConfig } from '../model/observed.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { ResolvedSpec } from '../model/settle.ts'
 import type { Decisions } from '../model/steps.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { fingerprint } from '../model/units.ts'

@@ -1,11 +1,11 @@
 // Builds the Jobs that operate on a stopped replica's volume: restore from a backup, force a single-member
 // cluster (recover), and purge. The planner stops the pods before it starts a Job.
 
-import type { JobPurpose } from '../model/facts.ts'
+import type { ResolvedSpec } from '../model/defaults.ts'
 import { ORDINAL_LABEL, owned, PURPOSE_LABEL } from '../model/labels.ts'
 import { accountName, claimName, jobName, keyName, podName, replicaAddress } from '../model/names.ts'
+import type { JobPurpose } from '../model/observed.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { ResolvedSpec } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import type { PodVolume } from './certificates.ts'
 import { DATA_FOLDER, KEY_FOLDER } from './config.ts'

@@ -2,9 +2,9 @@
 // Each object is annotated with a hash of its content, so removed fields are detected as drift. Claims and
 // Jobs are not included: the StatefulSet creates claims and the planner starts Jobs.
 
+import { effectiveSpec, type ResolvedSpec } from '../model/defaults.ts'
 import { HASH_ANNOTATION } from '../model/labels.ts'
 import type { KubeObject } from '../model/ports.ts'
-import { effectiveSpec, type ResolvedSpec } from '../model/settle.ts'
 import type { Decisions } from '../model/steps.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { fingerprint } from '../model/units.ts'

@@ -3,6 +3,7 @@
 // options are in the ConfigMap file named after the pod. Socket receive buffer limits must be raised on the
 // node, not by the pod.
 
+import type { ResolvedSpec } from '../model/defaults.ts'
 import { ANNOTATIONS, CONFIG_ANNOTATION, identity, labels } from '../model/labels.ts'
 import {
   accountName,
@@ -13,7 +14,6 @@ import {
   REPLICA_PORT,
   REPLICA_TLS_PORT,
 } from '../model/names.ts'
-import type { ResolvedSpec } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { bytesOf, mebibytes } from '../model/units.ts'
 import { PROCESS_BYTES } from '../model/validate.ts'

@@ -1,10 +1,10 @@
 // Builds and reads the network key Secret, which holds one key per line with the active key first.
 
-import type { ObservedKey } from '../model/facts.ts'
+import { KEY_ENTRY } from '../model/defaults.ts'
 import { owned, PHASE_ANNOTATION, ROTATION_ANNOTATION } from '../model/labels.ts'
 import { keyName } from '../model/names.ts'
+import type { ObservedKey } from '../model/observed.ts'
 import type { KubeObject } from '../model/ports.ts'
-import { KEY_ENTRY } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 
 /** The network keys in a Secret and the state of their rotation. */

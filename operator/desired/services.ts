@@ -6,6 +6,7 @@
 // torrents. Clients keep using an address they know, so a per-replica Service fails over to another replica
 // while its own is down.
 
+import type { ResolvedService, ResolvedSpec } from '../model/defaults.ts'
 import { identity, ORDINAL_LABEL, owned, POD_LABEL, SCHEME_LABEL } from '../model/labels.ts'
 import {
   CONTROL_PORT,
@@ -17,7 +18,6 @@ import {
   udpName,
 } from '../model/names.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { ResolvedService, ResolvedSpec } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { HTTP_PORT, UDP_PORT } from './config.ts'
 

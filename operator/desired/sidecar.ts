@@ -3,8 +3,8 @@
 // group needs no capability. It has no readiness probe, so that a failing sidecar cannot take unicast traffic
 // down. The operator polls it instead and reports the MulticastReady condition.
 
+import type { ResolvedSpec } from '../model/defaults.ts'
 import { CONTROL_PORT, PROXIED_PORT, SIDECAR_PORT } from '../model/names.ts'
-import type { ResolvedSpec } from '../model/settle.ts'
 import { groupPort } from '../model/validate.ts'
 import { KEY_FOLDER } from './config.ts'
 import { CONTAINER_SECURITY, imageOf } from './pod.ts'

@@ -3,10 +3,10 @@
 // choose the rollout order, with the leader last. The planner also decides the size. podManagementPolicy,
 // serviceName, the selector and the volume claim template are immutable.
 
+import type { ResolvedSpec } from '../model/defaults.ts'
 import { identity, labels, owned, SIZE_ANNOTATION } from '../model/labels.ts'
 import { replicasName } from '../model/names.ts'
 import type { KubeObject } from '../model/ports.ts'
-import type { ResolvedSpec } from '../model/settle.ts'
 import type { Decisions } from '../model/steps.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { podTemplate } from './pod.ts'

@@ -3,7 +3,7 @@
 // reads any file. The volume's ownership therefore does not change. The flags are not in the ConfigMap, which
 // containers without these capabilities also read.
 
-import type { ResolvedSpec } from '../model/settle.ts'
+import type { ResolvedSpec } from '../model/defaults.ts'
 
 /**
  * BPF, NET_ADMIN and NET_RAW are needed to attach the XDP program and are dropped afterwards. BPF also makes

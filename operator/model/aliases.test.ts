@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { plan } from '../plan/plan.ts'
 import { BEGIN_MS, linesOf, observedOf } from '../plan/world.case.ts'
 import { upgradeStatus } from './aliases.ts'
-import { withDefaults } from './settle.ts'
+import { withDefaults } from './defaults.ts'
 import type { TrackerClusterSpec, TrackerClusterStatus } from './types.ts'
 
 function reconcile(spec: TrackerClusterSpec, status: TrackerClusterStatus | null) {

@@ -2,7 +2,7 @@
 // kube/api.ts and members.ts implement them over the network, and the simulator implements them in memory.
 // Implementations do not retry: a failed reconcile is requeued with backoff.
 
-import type { MemberReport } from './facts.ts'
+import type { MemberReport } from './observed.ts'
 
 /** Any Kubernetes object as JSON. */
 export type KubeObject = {

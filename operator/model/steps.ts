@@ -2,7 +2,7 @@
 // status and events. Every step is safe to repeat. It carries its preconditions (UID, member ID, previous
 // size), and act.ts does not execute it if they no longer hold.
 
-import type { BootstrapMode, JobPurpose, ObjectKind } from './facts.ts'
+import type { BootstrapMode, JobPurpose, ObjectKind } from './observed.ts'
 import type { Condition, TlsMode, TrackerClusterStatus } from './types.ts'
 
 /** The planner's decisions about owned objects. desired/ builds the objects from these and the resource. */

@@ -1,6 +1,6 @@
 // Types of the skep.dev/v1alpha1 custom resources. The CRDs are generated from this file, and the field
-// docstrings become the descriptions shown by `kubectl explain`. Defaults are applied in settle.ts and specs
-// are validated in validate.ts.
+// docstrings become the descriptions shown by `kubectl explain`. Defaults are applied in defaults.ts and
+// specs are validated in validate.ts.
 
 export const GROUP = 'skep.dev'
 export const VERSION = 'v1alpha1'

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
-import { withDefaults, withRepository } from './settle.ts'
+import { withDefaults, withRepository } from './defaults.ts'
 import type { TrackerCluster, TrackerClusterSpec } from './types.ts'
 import { bytesOf, durationMs } from './units.ts'
 import { validate } from './validate.ts'

@@ -3,8 +3,8 @@
 // clusters with an older CRD.
 
 import { parseNetwork } from '@skep/wire/network.ts'
+import { type ResolvedSpec, withDefaults } from './defaults.ts'
 import { CONTROL_PORT, HEALTH_PORT, PROXIED_PORT, REPLICA_PORT, SIDECAR_PORT } from './names.ts'
-import { type ResolvedSpec, withDefaults } from './settle.ts'
 import { LIMITS, type TrackerCluster } from './types.ts'
 import { bytesOf, durationMs, mebibytes } from './units.ts'
 

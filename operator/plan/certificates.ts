@@ -2,9 +2,14 @@
 // certificate blocks a new cluster, which would otherwise serve plaintext. A running cluster continues
 // without it and reports the problem, so that no pod is replaced by one that cannot start.
 
-import type { CertificatePurpose, CertificateReport, Observed, ObservedCertificate } from '../model/facts.ts'
+import { withDefaults } from '../model/defaults.ts'
 import { podName } from '../model/names.ts'
-import { withDefaults } from '../model/settle.ts'
+import type {
+  CertificatePurpose,
+  CertificateReport,
+  Observed,
+  ObservedCertificate,
+} from '../model/observed.ts'
 import type { Decisions } from '../model/steps.ts'
 import type { Condition, TlsMode } from '../model/types.ts'
 import { rfc3339 } from '../model/units.ts'

@@ -1,12 +1,12 @@
 // Computes a cluster's conditions and the rest of its status. To avoid a status write on every reconcile,
 // fast-changing numbers are rounded and timestamps are reported instead of durations.
 
-import type { MemberReport } from '../model/facts.ts'
 import { replicaSelector } from '../model/labels.ts'
+import type { MemberReport } from '../model/observed.ts'
 import type { Condition, ConditionType, MemberState, TrackerClusterStatus } from '../model/types.ts'
 import { epochMs, majority, rfc3339 } from '../model/units.ts'
 import { certificatesReady } from './certificates.ts'
-import { podStartProblem } from './life.ts'
+import { podStartProblem } from './lifecycle.ts'
 import { knownVoters, reachedVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReady } from './multicast.ts'
 import {

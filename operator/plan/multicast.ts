@@ -3,8 +3,8 @@
 // replacing a pod with one that cannot be scheduled. A cluster that already has sidecars keeps them when
 // nodes change.
 
-import type { Observed, ObservedMulticast } from '../model/facts.ts'
-import { type ResolvedSpec, withDefaults } from '../model/settle.ts'
+import { type ResolvedSpec, withDefaults } from '../model/defaults.ts'
+import type { Observed, ObservedMulticast } from '../model/observed.ts'
 import type { Condition } from '../model/types.ts'
 import { FIRST_VERSION_WITH, lacksFeature } from '../model/versions.ts'
 import type { View } from './view.ts'

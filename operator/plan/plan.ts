@@ -4,18 +4,18 @@
 
 import { counted } from '@skep/wire/words.ts'
 import { deprecationWarnings } from '../model/aliases.ts'
-import type { Observed } from '../model/facts.ts'
+import type { Observed } from '../model/observed.ts'
 import type { Plan, PlanEvent } from '../model/steps.ts'
 import type { Condition, LastStep } from '../model/types.ts'
 import { epochMs, fingerprint, rfc3339 } from '../model/units.ts'
 import { waitForCertificate } from './certificates.ts'
 import { conditionsOf, statusOf } from './conditions.ts'
 import { keyMissing, rotating, rotation } from './keys.ts'
-import * as life from './life.ts'
+import * as lifecycle from './lifecycle.ts'
 import * as membership from './membership.ts'
 import { continueRecovery, startRecovery } from './recovery.ts'
 import { cannotStart, rollout, skew } from './rollout.ts'
-import { FAILOVER_POLL_MS, leftoverServices, serviceFailover } from './stand-ins.ts'
+import { FAILOVER_POLL_MS, leftoverServices, serviceFailover } from './service-failover.ts'
 import { desiredPodCount, memberAt, podOf, type Verdict, type View, viewOf, wait } from './view.ts'
 
 export type Check = { readonly name: string; readonly find: (v: View) => Verdict | null }
@@ -25,23 +25,23 @@ export type Check = { readonly name: string; readonly find: (v: View) => Verdict
  * member list.
  */
 const CHECKS: readonly Check[] = [
-  { name: 'cache', find: life.staleCache },
-  { name: 'deletion', find: life.beingDeleted },
-  { name: 'paused', find: life.paused },
-  { name: 'specification', find: life.invalidSpec },
+  { name: 'cache', find: lifecycle.staleCache },
+  { name: 'deletion', find: lifecycle.beingDeleted },
+  { name: 'paused', find: lifecycle.paused },
+  { name: 'specification', find: lifecycle.invalidSpec },
   { name: 'version skew', find: skew },
-  { name: 'finalizer', find: life.finalizer },
+  { name: 'finalizer', find: lifecycle.finalizer },
   { name: 'network key', find: keyMissing },
   { name: 'stand-ins', find: serviceFailover },
-  { name: 'objects', find: life.objectsDiffer },
+  { name: 'objects', find: lifecycle.objectsDiffer },
   { name: 'certificates', find: waitForCertificate },
   { name: 'addresses', find: leftoverServices },
-  { name: 'foreign cluster', find: life.foreignCluster },
+  { name: 'foreign cluster', find: lifecycle.foreignCluster },
   { name: 'recovery', find: continueRecovery },
-  { name: 'sleep', find: life.hibernation },
+  { name: 'sleep', find: lifecycle.hibernation },
   { name: 'cannot start', find: cannotStart },
   { name: 'recovery requested', find: startRecovery },
-  { name: 'birth', find: life.bootstrap },
+  { name: 'birth', find: lifecycle.bootstrap },
   { name: 'leader', find: membership.noLeader },
   { name: 'membership change', find: membership.changeInProgress },
   { name: 'expelled', find: membership.replaceRemovedMember },
@@ -54,7 +54,7 @@ const CHECKS: readonly Check[] = [
   { name: 'drained', find: membership.undoDrain },
   { name: 'key rotation', find: rotation },
   { name: 'rollout', find: rollout },
-  { name: 'volumes', find: (v) => life.leftoverClaims(v) ?? life.expandClaims(v) },
+  { name: 'volumes', find: (v) => lifecycle.leftoverClaims(v) ?? lifecycle.expandClaims(v) },
   { name: 'progress', find: (v) => waitForProgress(v) },
 ]
 
@@ -108,7 +108,7 @@ const waitForProgress = (v: View): Verdict | null => {
   if (v.seen.statefulSet?.revision === '')
     return wait('RollingOut', 'waiting for the StatefulSet controller to observe the new pod template', 500)
   for (let i = 0; i < desiredPodCount(v); i++) {
-    const why = life.podStartProblem(v, i)
+    const why = lifecycle.podStartProblem(v, i)
     if (why !== null) return wait('Starting', why)
     const member = memberAt(v, i)
     if (v.pods.get(i)?.ready === true && member?.caughtUp === true) continue

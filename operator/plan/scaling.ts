@@ -2,8 +2,8 @@
 // high or low for a configured time, and the count changes by one replica at a time.
 
 import { counted } from '@skep/wire/words.ts'
-import type { MemberReport } from '../model/facts.ts'
-import type { ResolvedSpec } from '../model/settle.ts'
+import type { ResolvedSpec } from '../model/defaults.ts'
+import type { MemberReport } from '../model/observed.ts'
 import type { TrackerClusterStatus } from '../model/types.ts'
 import { epochMs, rfc3339 } from '../model/units.ts'
 

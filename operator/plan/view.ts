@@ -3,13 +3,13 @@
 // comes from Raft and is never inferred from pods.
 
 import { upgradeStatus } from '../model/aliases.ts'
-import type { MemberReport, Observed, ObservedClaim, ObservedPod, RaftMember } from '../model/facts.ts'
+import { type ResolvedSpec, withDefaults } from '../model/defaults.ts'
 import { claimName, ordinalOf, podName } from '../model/names.ts'
-import { type ResolvedSpec, withDefaults } from '../model/settle.ts'
+import type { MemberReport, Observed, ObservedClaim, ObservedPod, RaftMember } from '../model/observed.ts'
 import type { Decisions, Step } from '../model/steps.ts'
 import type { Recovery, TrackerClusterStatus } from '../model/types.ts'
 import { durationMs, epochMs, majority, oddUpTo } from '../model/units.ts'
-import { decide, recordedId } from './decided.ts'
+import { decide, recordedId } from './decisions.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
 import { type DesiredScale, desiredScale } from './scaling.ts'
 

@@ -23,6 +23,9 @@
 //   version  1.2.0                                     of all replicas, or 0:1.1.0 1:1.2.0
 
 import { requiredCertificates } from '../desired/certificates.ts'
+import { withDefaults } from '../model/defaults.ts'
+import { FINALIZER } from '../model/labels.ts'
+import { claimName, perReplicaServiceName, podName } from '../model/names.ts'
 import type {
   MemberReport,
   Observed,
@@ -32,10 +35,7 @@ import type {
   ObservedPod,
   ObservedReplicaService,
   RaftMember,
-} from '../model/facts.ts'
-import { FINALIZER } from '../model/labels.ts'
-import { claimName, perReplicaServiceName, podName } from '../model/names.ts'
-import { withDefaults } from '../model/settle.ts'
+} from '../model/observed.ts'
 import type { Decisions, Plan, Step } from '../model/steps.ts'
 import type { MemberState, TlsMode, TrackerClusterSpec, TrackerClusterStatus } from '../model/types.ts'
 import { durationMs, rfc3339 } from '../model/units.ts'

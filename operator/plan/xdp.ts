@@ -2,8 +2,8 @@
 // condition warns about the firewall bypass as long as any replica uses AF_XDP, even after it is removed from
 // the spec.
 
-import type { Observed } from '../model/facts.ts'
-import { withDefaults } from '../model/settle.ts'
+import { withDefaults } from '../model/defaults.ts'
+import type { Observed } from '../model/observed.ts'
 import type { Condition } from '../model/types.ts'
 import { FIRST_VERSION_WITH, lacksFeature } from '../model/versions.ts'
 import type { View } from './view.ts'

@@ -3,8 +3,8 @@
 
 import { counted } from '@skep/wire/words.ts'
 import { upgradeStatus } from '../model/aliases.ts'
+import { withDefaults } from '../model/defaults.ts'
 import type { KubeObject } from '../model/ports.ts'
-import { withDefaults } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 
 export type Finding = {

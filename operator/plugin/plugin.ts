@@ -14,7 +14,7 @@ import { identity } from '../model/labels.ts'
 import type { KubeObject } from '../model/ports.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import { type ClusterObjects, examine, type Finding } from './doctor.ts'
-import { type EventEntry, eventLines, findingLines, statusLines } from './words.ts'
+import { type EventEntry, eventLines, findingLines, statusLines } from './format.ts'
 
 /** Timeout and output limit for one kubectl call. */
 const KUBECTL_TIMEOUT_MS = 30_000

@@ -18,8 +18,8 @@ import { reconcile } from '../reconcile.ts'
 import { keysToReconcile } from '../work.ts'
 import type { World } from '../world.ts'
 import type { Group, Process } from './group.ts'
+import { isReady, type Rules } from './invariants.ts'
 import type { Kubernetes } from './kubernetes.ts'
-import { isReady, type Rules } from './rules.ts'
 import { Cache, Crash, type Faults, type Server } from './server.ts'
 
 export type SimEnvironment = {

@@ -7,9 +7,9 @@ import { ORDINAL_LABEL, POD_LABEL } from '../model/labels.ts'
 import type { TrackerClusterSpec } from '../model/types.ts'
 import { oddUpTo, rfc3339 } from '../model/units.ts'
 import { Group, type Process } from './group.ts'
+import { Rules } from './invariants.ts'
 import { Kubernetes, nodeOf } from './kubernetes.ts'
 import { Operator, type SimEnvironment } from './operator.ts'
-import { Rules } from './rules.ts'
 import { Crash, type Faults, Server, type Stored } from './server.ts'
 
 export type SimOptions = {

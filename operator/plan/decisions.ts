@@ -3,8 +3,8 @@
 // decisions. The rules ensure that a second cluster is never bootstrapped under the same name; see
 // docs/decisions/0006-operator-birth.md.
 
-import type { BootstrapMode, Observed } from '../model/facts.ts'
-import { withDefaults } from '../model/settle.ts'
+import { withDefaults } from '../model/defaults.ts'
+import type { BootstrapMode, Observed } from '../model/observed.ts'
 import type { Decisions } from '../model/steps.ts'
 import type { TrackerClusterSpec } from '../model/types.ts'
 import { certificatesAllowStart, decideTls } from './certificates.ts'

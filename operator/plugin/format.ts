@@ -2,9 +2,9 @@
 
 import { counted } from '@skep/wire/words.ts'
 import { upgradeStatus } from '../model/aliases.ts'
+import { withDefaults } from '../model/defaults.ts'
 import { ORDINAL_LABEL, PART_LABEL, POD_LABEL, SCHEME_LABEL } from '../model/labels.ts'
 import type { KubeObject } from '../model/ports.ts'
-import { withDefaults } from '../model/settle.ts'
 import type { TrackerCluster } from '../model/types.ts'
 import type { Finding } from './doctor.ts'
 

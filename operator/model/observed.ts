@@ -14,7 +14,7 @@ export type Observed = {
   readonly failure: string
   /**
    * Owned objects that are missing or differ from those that desired/ builds from the resource and the
-   * planner's decisions (plan/decided.ts).
+   * planner's decisions (plan/decisions.ts).
    */
   readonly drift: readonly Drift[]
   /** The current ConfigMap, or null if it does not exist. */

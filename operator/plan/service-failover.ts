@@ -5,7 +5,7 @@
 // A Service fails over only if its pod is unready or draining, or if both the operator and the leader cannot
 // reach it. Failback is delayed to prevent flapping.
 
-import { perReplicaServiceCount } from './decided.ts'
+import { perReplicaServiceCount } from './decisions.ts'
 import { memberAt, names, podOf, type Verdict, type View } from './view.ts'
 
 /** Polling interval for replica status when per-replica Services are enabled. */

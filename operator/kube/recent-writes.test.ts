@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Api, KubeObject } from '../model/ports.ts'
-import { newWriteTracker } from './written.ts'
+import { newWriteTracker } from './recent-writes.ts'
 
 const set = (version: string, more: object = {}): KubeObject => ({
   apiVersion: 'apps/v1',

@@ -6,7 +6,7 @@ import { FINALIZER } from '../model/labels.ts'
 import { ordinalOf } from '../model/names.ts'
 import { bytesOf } from '../model/units.ts'
 import { formatFieldErrors, validate } from '../model/validate.ts'
-import { clusterIdOf } from './decided.ts'
+import { clusterIdOf } from './decisions.ts'
 import { plural, podOf, resize, type Verdict, type View, wait } from './view.ts'
 
 /** A finalizer is needed only if volumes must be purged or deleted with the cluster. */
