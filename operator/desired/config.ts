@@ -39,7 +39,7 @@ export const ports = (s: ResolvedSpec): { udp: number; http: number } =>
 
 export const configMap = (resource: TrackerCluster, s: ResolvedSpec, decided: Decisions): KubeObject => {
   const { name, namespace } = resource.metadata
-  const data: Record<string, string> = { [BOOTSTRAP_ENTRY]: decided.birth }
+  const data: Record<string, string> = { [BOOTSTRAP_ENTRY]: decided.bootstrap }
   if (decided.clusterID !== null) data[CLUSTER_ENTRY] = decided.clusterID
   for (let i = 0; i < Math.max(1, decided.size); i++)
     data[`${podName(name, i)}.json`] = text({
@@ -59,7 +59,7 @@ export const configMap = (resource: TrackerCluster, s: ResolvedSpec, decided: De
  * it never bootstraps a cluster.
  */
 export const readConfig = (object: KubeObject): ObservedConfig => ({
-  birth: object.data?.[BOOTSTRAP_ENTRY] === 'create' ? 'create' : 'join',
+  bootstrap: object.data?.[BOOTSTRAP_ENTRY] === 'create' ? 'create' : 'join',
   clusterID: object.data?.[CLUSTER_ENTRY] ?? null,
 })
 
@@ -118,7 +118,7 @@ const startOptions = (s: ResolvedSpec): Record<string, unknown> => ({
 const memberOptions = (cluster: string, namespace: string, ordinal: number, decided: Decisions): object => ({
   name: podName(cluster, ordinal),
   'replica-address': replicaAddress(cluster, namespace, ordinal),
-  ...(decided.birth === 'create' && ordinal === 0
+  ...(decided.bootstrap === 'create' && ordinal === 0
     ? { 'initial-members': [`${podName(cluster, 0)}=${replicaAddress(cluster, namespace, 0)}`] }
     : { join: others(cluster, namespace, ordinal, decided) }),
 })

@@ -44,7 +44,7 @@ const specOf = (c: Case): TrackerClusterSpec => JSON.parse(c.input === '' ? '{}'
 const decidedOf = (c: Case): Decisions => {
   const size = Number(c.options.get('size') ?? 3)
   return {
-    birth: c.options.get('birth') === 'create' ? 'create' : 'join',
+    bootstrap: c.options.get('bootstrap') === 'create' ? 'create' : 'join',
     clusterID: c.options.get('id') ?? null,
     replicas: Number(c.options.get('replicas') ?? size),
     size,
@@ -123,7 +123,7 @@ test('specs produce the objects in testdata/objects.txt', async () => {
 test('the pod template depends on the options, but not on cluster size or bootstrap mode', () => {
   const of = (spec: TrackerClusterSpec, decided: Partial<Decisions> = {}): string => {
     const all = {
-      birth: 'join',
+      bootstrap: 'join',
       clusterID: 'c',
       replicas: 3,
       size: 3,
@@ -141,7 +141,7 @@ test('the pod template depends on the options, but not on cluster size or bootst
       (objects.find((o) => o.kind === 'StatefulSet')!.spec as { template: object }).template,
     )
   }
-  assert.equal(of({}), of({}, { birth: 'create', clusterID: null, size: 1, replicas: 1 }))
+  assert.equal(of({}), of({}, { bootstrap: 'create', clusterID: null, size: 1, replicas: 1 }))
   assert.equal(of({ maxVoters: 3, replicas: 9 }), of({ maxVoters: 5 }))
   assert.notEqual(of({}), of({ keepalive: '500ms' }))
 })
@@ -149,7 +149,7 @@ test('the pod template depends on the options, but not on cluster size or bootst
 test('an existing volume claim template is never changed', () => {
   const spec: TrackerClusterSpec = { storage: { size: '8Gi', className: 'fast' } }
   const decided: Decisions = {
-    birth: 'join',
+    bootstrap: 'join',
     clusterID: 'c',
     replicas: 3,
     size: 3,
@@ -185,7 +185,7 @@ test('network keys round-trip through a Secret and do not affect its hash annota
       cluster({}),
       withDefaults({}, '1'),
       {
-        birth: 'join',
+        bootstrap: 'join',
         clusterID: null,
         replicas: 1,
         size: 1,
@@ -214,9 +214,9 @@ test('an unrecognized bootstrap mode is read as join', () => {
     metadata: { name: 'x' },
     data,
   })
-  assert.deepEqual(readConfig(object({ birth: 'create' })), { birth: 'create', clusterID: null })
+  assert.deepEqual(readConfig(object({ birth: 'create' })), { bootstrap: 'create', clusterID: null })
   for (const data of [{}, { birth: 'Create' }, { birth: '' }] as Record<string, string>[])
-    assert.equal(readConfig(object(data)).birth, 'join')
+    assert.equal(readConfig(object(data)).bootstrap, 'join')
 })
 
 test('drift detection ignores server defaults and normalized quantities, but reports changed or removed fields', () => {

@@ -36,18 +36,18 @@ export type Generators = {
 
 export const desiredObjects = (
   resource: TrackerCluster,
-  wished: ResolvedSpec,
+  requested: ResolvedSpec,
   decided: Decisions,
   existing: ExistingState,
   make: Generators,
 ): readonly KubeObject[] => {
-  const s = effectiveSpec(wished, decided)
+  const s = effectiveSpec(requested, decided)
   const keys = (): Keys => existing.keys ?? { lines: [make.key()], rotation: '', phase: 'Done' }
   return [
     configMap(resource, s, decided),
     ...(s.networkKey.secretName === undefined ? [keySecret(resource, keys())] : []),
     // Uses the spec's TLS modes, not the current ones, because the rollout waits for these Secrets to exist.
-    ...certificateSecrets(resource, wished, existing.certificates, make.nowMs(), make.certificate),
+    ...certificateSecrets(resource, requested, existing.certificates, make.nowMs(), make.certificate),
     ...(s.pod.serviceAccountName === undefined ? [serviceAccount(resource)] : []),
     replicasService(resource),
     udpService(resource, s),

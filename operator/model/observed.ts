@@ -55,7 +55,7 @@ export type Drift = { readonly kind: ObjectKind; readonly name: string; readonly
 export type BootstrapMode = 'create' | 'join'
 
 export type ObservedConfig = {
-  readonly birth: BootstrapMode
+  readonly bootstrap: BootstrapMode
   /** Also stored in the ConfigMap so that it survives the loss of the status. */
   readonly clusterID: string | null
 }

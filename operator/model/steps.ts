@@ -7,7 +7,7 @@ import type { Condition, TlsMode, TrackerClusterStatus } from './types.ts'
 
 /** The planner's decisions about owned objects. desired/ builds the objects from these and the resource. */
 export type Decisions = {
-  readonly birth: BootstrapMode
+  readonly bootstrap: BootstrapMode
   readonly clusterID: string | null
   /** The StatefulSet's current replica count. An `apply` step never resizes. */
   readonly replicas: number

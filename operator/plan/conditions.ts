@@ -104,11 +104,11 @@ const ready = (v: View): ConditionState => {
       quorumLost(v) ? 'QuorumLost' : formed ? 'NoLeader' : 'Forming',
       'the cluster has no leader, so new peers cannot be stored',
     )
-  if (!formed && (readyCount < v.wish.replicas || voters(v).length < v.wishedVoters))
+  if (!formed && (readyCount < v.scale.replicas || voters(v).length < v.desiredVoters))
     return condition(
       'False',
       'Forming',
-      `${readyCount} of ${plural(v.wish.replicas, 'replica')} ready, ${voters(v).length} of ${plural(v.wishedVoters, 'voter')}`,
+      `${readyCount} of ${plural(v.scale.replicas, 'replica')} ready, ${voters(v).length} of ${plural(v.desiredVoters, 'voter')}`,
     )
   if (readyCount === 0)
     return condition(
@@ -169,7 +169,7 @@ const degraded = (v: View, verdict: Verdict): ConditionState => {
       'DiskWriteFailed',
       `${disk} cannot write to its disk: new peers are rejected while it is the leader`,
     )
-  if (v.wish.memory !== '') return condition('True', 'TableNearlyFull', v.wish.memory)
+  if (v.scale.memory !== '') return condition('True', 'TableNearlyFull', v.scale.memory)
   const maxReplicas = maxSchedulableReplicas(v.seen, v.spec)
   if (v.spec.autoscaling === null && v.spec.replicas > maxReplicas)
     return condition(
@@ -200,7 +200,7 @@ const quorumAtRisk = (v: View): ConditionState => {
   const silent = all.filter((m) => !m.alive)
   const more = spareVoters(all)
   if (all.length === 1)
-    return v.wishedVoters === 1
+    return v.desiredVoters === 1
       ? condition(
           'False',
           'OneVoter',
@@ -209,7 +209,7 @@ const quorumAtRisk = (v: View): ConditionState => {
       : condition(
           'True',
           'OneVoter',
-          `the cluster has a single voter until ${plural(v.wishedVoters, 'replica')} can vote: losing it loses quorum`,
+          `the cluster has a single voter until ${plural(v.desiredVoters, 'replica')} can vote: losing it loses quorum`,
         )
   if (more <= 0)
     return condition(
@@ -303,9 +303,9 @@ export const statusOf = (
     replicas: seen.pods.length,
     readyReplicas: readyPods(v),
     ...(voting === undefined ? {} : { voters: voting }),
-    desiredReplicas: v.wish.replicas,
+    desiredReplicas: v.scale.replicas,
     // Deprecated, but the autoscaler of 0.4.0 reads it after a rollback.
-    wishedReplicas: v.wish.replicas,
+    wishedReplicas: v.scale.replicas,
     selector: replicaSelector(v.name),
     announcesPerSecond: smoothed(
       before.announcesPerSecond,
@@ -315,7 +315,7 @@ export const statusOf = (
     peers: smoothed(before.peers, leader?.report.peers ?? before.peers ?? 0),
     ...(version === undefined ? {} : { version }),
     members: membersOf(v),
-    ...(v.wish.window === null ? {} : { autoscaling: v.wish.window }),
+    ...(v.scale.window === null ? {} : { autoscaling: v.scale.window }),
     ...(rotating ? { networkKey: { rotation: seen.key!.rotation, phase: seen.key!.phase } } : {}),
     ...(recovery === undefined ? {} : { recovery }),
     ...(surging(v) ? { surge: true } : {}),

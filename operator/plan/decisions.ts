@@ -34,7 +34,7 @@ export const decide = (seen: DecisionInput): Decisions => {
   const highest = Math.max(-1, ...claims.map((c) => c.ordinal))
   const size = statefulSet?.size ?? Math.max(1, highest + 1)
   return {
-    birth: bootstrapMode(seen),
+    bootstrap: bootstrapMode(seen),
     clusterID: recordedId(seen),
     replicas: statefulSet?.replicas ?? size,
     size,
@@ -71,7 +71,7 @@ const targets = ({ resource, ownServices }: DecisionInput): number[] =>
  */
 const bootstrapMode = (seen: DecisionInput): BootstrapMode => {
   if (recordedId(seen) !== null) return 'join'
-  if (seen.config !== null) return seen.config.birth
+  if (seen.config !== null) return seen.config.bootstrap
   if (seen.resource.spec.restoreFrom !== undefined) return 'join'
   return seen.claims.length > 0 || seen.statefulSet !== null ? 'join' : 'create'
 }

@@ -148,7 +148,7 @@ export const bootstrap = (v: View): Verdict | null => {
   const restoring = restore(v)
   if (restoring !== null) return restoring
   const awaits = [...v.reports.values()].find((r) => r.birthAwaits !== '')?.birthAwaits
-  if (v.decided.birth === 'join' && v.spec.restoreFrom === undefined)
+  if (v.decided.bootstrap === 'join' && v.spec.restoreFrom === undefined)
     return wait(
       'WaitingForExistingCluster',
       `found existing volumes (${[...v.claims.values()].map((c) => c.name).join(', ')}), so no new cluster is bootstrapped: ` +

@@ -208,7 +208,7 @@ export const adjustVoters = (v: View): Verdict | null => {
   const now = voters(v)
   if (departingLeader(v) !== null) return null
   const ready = candidates(v)
-  const target = Math.min(v.wishedVoters, oddUpTo(now.length + ready.length))
+  const target = Math.min(v.desiredVoters, oddUpTo(now.length + ready.length))
   if (target > now.length) {
     const chosen = ready.slice(0, target - now.length)
     return {
@@ -217,7 +217,7 @@ export const adjustVoters = (v: View): Verdict | null => {
       message: `promoting ${names(chosen)} to voter: the cluster will have ${plural(target, 'voter')}`,
     }
   }
-  const limit = Math.min(now.length, Math.max(v.wishedVoters, oddUpTo(target)))
+  const limit = Math.min(now.length, Math.max(v.desiredVoters, oddUpTo(target)))
   if (limit >= now.length) return null
   const demoted = now
     .filter((m) => !m.leads)
@@ -237,7 +237,7 @@ const rank = (m: Member): number => m.ordinal ?? Number.MAX_SAFE_INTEGER
 const candidates = (v: View): Member[] =>
   v.members
     .filter((m) => !m.voter && m.caughtUp && m.replaces === '0' && !m.diskFails && !m.draining)
-    .filter((m) => m.ordinal !== null && m.ordinal < v.wish.replicas)
+    .filter((m) => m.ordinal !== null && m.ordinal < v.scale.replicas)
     .sort((a, b) => rank(a) - rank(b))
 
 export const grow = (v: View): Verdict | null => {
@@ -260,7 +260,7 @@ export const grow = (v: View): Verdict | null => {
   // If the next ordinal has a leftover claim, handle it in a later reconcile.
   const until = v.claims.has(n + 1) ? n + 1 : to
   return {
-    step: resize(v, until, surging(v) && n >= v.wish.replicas ? 'surge' : 'grow'),
+    step: resize(v, until, surging(v) && n >= v.scale.replicas ? 'surge' : 'grow'),
     reason: 'ScalingUp',
     message: `adding ${plural(until - n, 'replica')} (${until} of ${targetSize}); new replicas join as learners`,
   }

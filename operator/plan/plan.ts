@@ -32,7 +32,7 @@ const CHECKS: readonly Check[] = [
   { name: 'version skew', find: skew },
   { name: 'finalizer', find: lifecycle.finalizer },
   { name: 'network key', find: keyMissing },
-  { name: 'stand-ins', find: serviceFailover },
+  { name: 'service failover', find: serviceFailover },
   { name: 'objects', find: lifecycle.objectsDiffer },
   { name: 'certificates', find: waitForCertificate },
   { name: 'addresses', find: leftoverServices },
@@ -41,7 +41,7 @@ const CHECKS: readonly Check[] = [
   { name: 'sleep', find: lifecycle.hibernation },
   { name: 'cannot start', find: cannotStart },
   { name: 'recovery requested', find: startRecovery },
-  { name: 'birth', find: lifecycle.bootstrap },
+  { name: 'bootstrap', find: lifecycle.bootstrap },
   { name: 'leader', find: membership.noLeader },
   { name: 'membership change', find: membership.changeInProgress },
   { name: 'expelled', find: membership.replaceRemovedMember },
@@ -82,7 +82,7 @@ export const plan = (seen: Observed, nowMs: number): Plan => {
   )
   const status = statusOf(v, verdict, settled, conditions)
   const watched = v.decided.targets.length > 0 ? FAILOVER_POLL_MS : Number.POSITIVE_INFINITY
-  const due = Math.min(watched, Math.max(100, v.wish.dueMs))
+  const due = Math.min(watched, Math.max(100, v.scale.dueMs))
   const defaultDelayMs = verdict.requeueMs ?? (verdict.step.kind === 'none' ? WAITING_MS : AFTER_STEP_MS)
   return {
     step: backoff.forMs > 0 ? { kind: 'none' } : verdict.step,
@@ -192,11 +192,11 @@ const eventsOf = (
   )
     for (const message of deprecationWarnings(spec))
       events.push({ type: 'Warning', reason: 'DeprecatedField', message })
-  if (v.wish.change !== '')
+  if (v.scale.change !== '')
     events.push({
       type: 'Normal',
       reason: 'Scaling',
-      message: `scaling to ${counted(v.wish.replicas, 'replica')}: ${v.wish.change}`,
+      message: `scaling to ${counted(v.scale.replicas, 'replica')}: ${v.scale.change}`,
     })
   for (const c of conditions) {
     const before = v.status.conditions?.find((b) => b.type === c.type)

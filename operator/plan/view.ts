@@ -60,9 +60,9 @@ export type View = {
   readonly status: TrackerClusterStatus
   readonly decided: Decisions
   readonly clusterID: string | null
-  readonly wish: DesiredScale
+  readonly scale: DesiredScale
   /** Desired number of voters. */
-  readonly wishedVoters: number
+  readonly desiredVoters: number
   /** Recent status reports of the current pods, by ordinal. */
   readonly reports: ReadonlyMap<number, MemberReport>
   readonly pods: ReadonlyMap<number, ObservedPod>
@@ -100,8 +100,8 @@ export const viewOf = (seen: Observed, nowMs: number): View => {
     status,
     decided: decide(seen),
     clusterID,
-    wish: desired,
-    wishedVoters: oddUpTo(Math.min(desired.replicas, spec.maxVoters)),
+    scale: desired,
+    desiredVoters: oddUpTo(Math.min(desired.replicas, spec.maxVoters)),
     reports,
     pods,
     claims: new Map(seen.claims.map((c) => [c.ordinal, c])),
@@ -189,7 +189,7 @@ export const spareVoters = (vs: readonly Member[]): number =>
   vs.filter((m) => m.alive).length - majority(vs.length)
 
 /** Returns the desired number of pods, including the surge replica. */
-export const desiredPodCount = (v: View): number => v.wish.replicas + (surging(v) ? 1 : 0)
+export const desiredPodCount = (v: View): number => v.scale.replicas + (surging(v) ? 1 : 0)
 
 /** True if a surge replica is needed because some pods still have an outdated template. */
 export const surging = (v: View): boolean => {
@@ -197,7 +197,7 @@ export const surging = (v: View): boolean => {
   const { statefulSet } = v.seen
   if (statefulSet === null) return false
   if (statefulSet.revision === '') return v.status.surge === true
-  return [...v.pods.values()].some((p) => p.ordinal < v.wish.replicas && p.revision !== statefulSet.revision)
+  return [...v.pods.values()].some((p) => p.ordinal < v.scale.replicas && p.revision !== statefulSet.revision)
 }
 
 /**

@@ -17,7 +17,7 @@
 //   private  0.9                                       fraction of announces from private addresses
 //   services udp=Cluster
 //   multicast nodes=2 rival=n/other 0=ok 1=(no eth1)   environment, and each sidecar's error
-//   certificates tls=(is not there) ends=480h fault=() Secret problems, and the replicas' reports
+//   certificates tls=(does not exist) ends=480h fault=() Secret problems, and the replicas' reports
 //   own      0:0 1:2 2:-                               per-replica Service targets; - for a foreign one
 //   failure  no room                                   error of the last step
 //   version  1.2.0                                     of all replicas, or 0:1.1.0 1:1.2.0
@@ -344,8 +344,8 @@ const recoveryOf = (text: string): object => {
 const configOf = (lines: Lines, status: TrackerClusterStatus): Observed['config'] => {
   const [mode, id] = (lines.get('config') ?? '').split(' ')
   if (mode === 'none') return null
-  if (mode === 'create') return { birth: 'create', clusterID: null }
-  return { birth: 'join', clusterID: id ?? status.clusterID ?? null }
+  if (mode === 'create') return { bootstrap: 'create', clusterID: null }
+  return { bootstrap: 'join', clusterID: id ?? status.clusterID ?? null }
 }
 
 const keyOf = (lines: Lines): Observed['key'] => {
@@ -485,7 +485,7 @@ const stepText = (step: Step): string => {
       const lead = d.targets.length === 0 ? '' : ` targets=${d.targets.join(',')}`
       const modes = (['tls', 'replicaTls'] as const).flatMap((m) => (d[m] === 'off' ? [] : `${m}=${d[m]}`))
       const more = [lead, ...(['multicast', 'xdp'] as const).filter((m) => d[m]), ...modes].join(' ')
-      return `birth=${d.birth} size=${d.size}${kind === 'apply' ? ` replicas=${d.replicas}` : ''}${more}`
+      return `bootstrap=${d.bootstrap} size=${d.size}${kind === 'apply' ? ` replicas=${d.replicas}` : ''}${more}`
     }
     if (key === 'objects')
       return `objects=${(v as { kind: string; name: string }[]).map((o) => `${o.kind}/${o.name}`).join(',')}`

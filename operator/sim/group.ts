@@ -54,7 +54,7 @@ export class Group {
   pending: Pending | null = null
   violation: string | null = null
   /** Number of clusters bootstrapped so far. More than one is a violation. */
-  births = 0
+  bootstraps = 0
   private readonly heard = new Map<string, number>()
   private readonly lastFollowedMs = new Map<string, number>()
   private silentSinceMs: number | null = null
@@ -130,9 +130,9 @@ export class Group {
   }
 
   private create(p: Process): void {
-    this.births++
-    if (this.births > 1) this.violation = `a second cluster was born, by ${p.pod}`
-    this.clusterID = `c${this.births}`
+    this.bootstraps++
+    if (this.bootstraps > 1) this.violation = `a second cluster was bootstrapped by ${p.pod}`
+    this.clusterID = `c${this.bootstraps}`
     const id = String(++this.ids)
     this.members = [{ id, name: p.pod, voter: true }]
     this.term = 1

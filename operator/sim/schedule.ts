@@ -17,7 +17,7 @@ export type SimOptions = {
   /** Length of the fault phase in simulated seconds. Default 180. */
   readonly troubleSeconds?: number
   /** Scripted spec and annotation changes to use instead of random ones. `at` is in seconds. */
-  readonly wishes?: readonly {
+  readonly specChanges?: readonly {
     readonly at: number
     readonly spec?: TrackerClusterSpec
     readonly annotations?: Record<string, string>
@@ -116,7 +116,7 @@ export class Simulation {
       apiVersion: 'skep.dev/v1alpha1',
       kind: 'TrackerCluster',
       metadata: { name: 't', namespace: 'n', annotations: {} },
-      spec: o.wishes?.[0]?.spec ?? this.firstSpec(),
+      spec: o.specChanges?.[0]?.spec ?? this.firstSpec(),
     })
     this.operator = new Operator(this.surroundings)
   }
@@ -165,7 +165,7 @@ export class Simulation {
     }
     if (this.rules.violation === null && settledMs === null)
       this.rules.break(
-        `not as wished ${CONVERGENCE_TIMEOUT_MS / 1000} seconds after peace: ${this.divergence()}`,
+        `not converged ${CONVERGENCE_TIMEOUT_MS / 1000} seconds after the last fault: ${this.divergence()}`,
       )
     if (this.rules.violation === null) await this.checkIdle()
     if (this.rules.violation === null && this.o.calm !== true && this.random.chance(0.3))
@@ -201,7 +201,7 @@ export class Simulation {
     const passed = this.operator.passes - passes
     if (passed > maxIdleReconciles(this.hasPerReplicaServices()))
       this.rules.break(`${passed} passes in ${IDLE_MS / 1000} seconds although nothing has changed`)
-    if (!this.hasConverged()) this.rules.break(`was as wished, and is not any more: ${this.divergence()}`)
+    if (!this.hasConverged()) this.rules.break(`diverged after converging: ${this.divergence()}`)
   }
 
   /**
@@ -226,12 +226,13 @@ export class Simulation {
       return
     }
     if (left !== claims) return this.rules.break(`${left} of ${claims} volumes are left`)
-    const { id, births } = { id: group.clusterID, births: group.births }
+    const { id, bootstraps } = { id: group.clusterID, bootstraps: group.bootstraps }
     server.create({ ...before, metadata: { name: 't', namespace: 'n', annotations: {} } })
-    this.log('MADE ANEW')
+    this.log('RECREATED')
     if (!(await this.until(() => this.operator.last !== null && this.hasConverged())))
-      this.rules.break(`made anew, and not as wished: ${this.divergence()}`)
-    if (group.clusterID !== id || group.births !== births) this.rules.break('made anew, and another cluster')
+      this.rules.break(`not converged after recreation: ${this.divergence()}`)
+    if (group.clusterID !== id || group.bootstraps !== bootstraps)
+      this.rules.break('recreation produced a different cluster')
   }
 
   private async until(is: () => boolean): Promise<boolean> {
@@ -289,13 +290,13 @@ export class Simulation {
 
   private injectFaults(): void {
     const seconds = (this.nowMs - BEGIN_MS) / 1000
-    for (const w of this.o.wishes ?? [])
+    for (const w of this.o.specChanges ?? [])
       if (w.at > seconds - TICK_MS / 1000 && w.at <= seconds)
         this.updateSpec(w.spec ?? {}, w.annotations ?? {})
     for (const h of this.healMs.filter((x) => x.at <= this.nowMs)) h.heal()
     this.healMs = this.healMs.filter((x) => x.at > this.nowMs)
     if (this.o.calm === true) return
-    if (this.o.wishes === undefined && this.random.chance(TICK_MS / 20_000)) this.randomSpecChange()
+    if (this.o.specChanges === undefined && this.random.chance(TICK_MS / 20_000)) this.randomSpecChange()
     if (this.random.chance(TICK_MS / 25_000)) this.drawFault()
     this.requestRecovery()
   }
@@ -303,7 +304,7 @@ export class Simulation {
   private updateSpec(spec: TrackerClusterSpec, annotations: Record<string, string>): void {
     const existing = this.server.get('TrackerCluster', 'n', 't')
     if (existing === null) return
-    this.log(`WISH ${JSON.stringify({ ...spec, ...annotations })}`)
+    this.log(`SPEC ${JSON.stringify({ ...spec, ...annotations })}`)
     const next = { ...existing.spec, ...spec }
     this.server.update(existing, {
       ...(JSON.stringify(next) === JSON.stringify(existing.spec) ? {} : { spec: next }),
@@ -437,7 +438,7 @@ export class Simulation {
     for (const h of this.healMs) h.heal()
     this.healMs = []
     Object.assign(this.faults, { failures: 0, crashAfter: Number.POSITIVE_INFINITY })
-    if (this.o.wishes === undefined) {
+    if (this.o.specChanges === undefined) {
       const spec = this.server.get('TrackerCluster', 'n', 't')!.spec as { image: { tag: string } }
       const tag = spec.image.tag === 'bad' ? '1.2.1' : spec.image.tag
       this.updateSpec({ paused: false, hibernated: false, image: { tag } }, { 'skep.dev/allow-skew': tag })
@@ -494,7 +495,7 @@ const targetOf = (service: Stored): string =>
   (service.spec as { selector: Record<string, string> }).selector[POD_LABEL] ?? '-'
 
 /** A scripted lifecycle, used to test a crash at each of the operator's writes. */
-export const LIFECYCLE_SCRIPT: NonNullable<SimOptions['wishes']> = [
+export const LIFECYCLE_SCRIPT: NonNullable<SimOptions['specChanges']> = [
   {
     at: 0,
     spec: {

@@ -28,7 +28,7 @@ test('the scripted lifecycle completes safely with a crash at every 41st crash p
       seed: 1,
       calm: true,
       crashAt: at,
-      wishes: LIFECYCLE_SCRIPT,
+      specChanges: LIFECYCLE_SCRIPT,
       troubleSeconds: LIFECYCLE_SECONDS,
     })
     assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim:operator -- --crashes`)

@@ -24,7 +24,7 @@ test('the scripted lifecycle completes safely with a crash at sampled writes', a
       seed: 1,
       calm: true,
       crashAt: at,
-      wishes: LIFECYCLE_SCRIPT,
+      specChanges: LIFECYCLE_SCRIPT,
       troubleSeconds: LIFECYCLE_SECONDS,
     })
     assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim:operator -- --crashes`)
@@ -44,7 +44,7 @@ const healthySimulation = async (): Promise<Simulation> => {
   const sim = new Simulation({
     seed: 3,
     calm: true,
-    wishes: LIFECYCLE_SCRIPT.slice(0, 1),
+    specChanges: LIFECYCLE_SCRIPT.slice(0, 1),
     troubleSeconds: 30,
   })
   assert.equal((await sim.run()).violation, null)
@@ -95,7 +95,7 @@ const bugs: Record<string, { strike: (sim: Simulation) => void; says: RegExp }> 
       sim.group.tick(Date.parse('2026-01-03T13:00:00Z'))
       sim.rules.tick()
     },
-    says: /a second cluster was born/,
+    says: /a second cluster was bootstrapped/,
   },
   'acknowledged entries that are lost': {
     strike: (sim) => {

@@ -67,7 +67,7 @@ const crashes = async (print: (text: string) => void): Promise<number> => {
       seed: 1,
       calm: true,
       crashAt: at,
-      wishes: LIFECYCLE_SCRIPT,
+      specChanges: LIFECYCLE_SCRIPT,
       troubleSeconds: LIFECYCLE_SECONDS,
     })
     if (o.violation !== null) {
@@ -94,7 +94,7 @@ const summary = (all: readonly Outcome[]): string[] => {
   return [
     `faults    ${merged((o) => o.faults)}, crashes of the operator ${total((o) => o.crashes)}`,
     `did       ${merged((o) => o.counts)}`,
-    `passes ${total((o) => o.passes)}, writes ${total((o) => o.writes)}; as wished after ${settled[Math.floor(settled.length / 2)]} s (median), ${settled.at(-1)} s (longest)`,
+    `passes ${total((o) => o.passes)}, writes ${total((o) => o.writes)}; converged after ${settled[Math.floor(settled.length / 2)]} s (median), ${settled.at(-1)} s (longest)`,
   ]
 }
 
