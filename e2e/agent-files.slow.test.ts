@@ -82,6 +82,23 @@ test('a new hard link does not cause a recheck at the next start', LINUX, async 
   assert.ok((await readAtStart()) < withCheck - torrent.data.length / 2, 'rechecked after a link was added')
 })
 
+test('ownership passes to a new torrent that is still checking', async (t) => {
+  const large = { 'album/large': Buffer.alloc(64 << 20, 1) }
+  const [f, first] = [await Fixture.start(t, large), film()]
+  // Hashing the large file outlasts the removal of the first torrent.
+  const second = testTorrent('album', { 'film.mkv': first.data, large: large['album/large'] })
+  const source = { kind: 'torrent', torrent: second.bytes.toString('base64') } as const
+  await f.download(first, { folder: f.path('album') })
+  await f.run('pause', first)
+  await f.link.ask({ command: 'add', source })
+  // State updates are too far apart to catch the start of the check.
+  while ((await f.link.ask({ command: 'list' })).torrents.some(({ progress }) => progress === 0));
+  await f.removeData(first)
+  await f.assertComplete(second)
+  await f.removeData(second)
+  f.assertFiles(large)
+})
+
 /** Runs `body` with a mount at `path`. Skips the test without the privilege to mount. */
 async function mounted(t: TestContext, source: string[], path: string, body: () => Promise<void>) {
   fs.mkdirSync(path, { recursive: true })

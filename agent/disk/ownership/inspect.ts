@@ -126,9 +126,11 @@ export async function recordVerdicts(
       if (isWritable(verdict) && mayBeTorn()) ledger.update(file, { dirty: true })
       if (record.role === 'legacy' && verdict === 'created')
         for (const parent of parentsOf(record.path)) ledger.directories.add(join(record.root, parent))
-      ledger.update(file, { role: verdict, id: now.id })
+      const isInherited = verdict === 'adopted' && isUnchanged(ledger.inherited.get(file) ?? null, now)
+      ledger.update(file, { role: isInherited ? 'created' : verdict, id: now.id })
     }
   }
+  ledger.inherited.clear()
   ledger.placed = true
   await ledger.commit()
 }

@@ -96,6 +96,8 @@ export class Ledger {
   readonly writing = new Set<number>()
   /** The state of files after this process last wrote them. Not stored. */
   readonly written = new Map<number, Mark>()
+  /** Files that another torrent has handed over, until the next inspection is recorded. Not stored. */
+  readonly inherited = new Map<number, Mark>()
   private path: string | null
   private changes: string[] = []
   /** The file on disk is missing or may end in a torn line, so nothing can be appended to it. */

@@ -234,7 +234,6 @@ class Mover {
   private readonly paths: Paths
   private readonly vacated: Location[] = []
   private readonly newParents = new Set<string>()
-  private readonly heirs = new Set<Ledger>()
   private readonly totalBytes: number
   private copiedBytes = 0
 
@@ -275,7 +274,6 @@ class Mover {
   /** Makes the new names durable and removes the directories that the move has emptied. */
   async finish(): Promise<void> {
     for (const directory of this.newParents) await syncFolder(directory)
-    for (const heir of this.heirs) await heir.commit()
     await this.paths.removeEmptyDirectories(this.vacated)
   }
 
@@ -284,6 +282,9 @@ class Mover {
     const record = ledger.files[file]!
     await this.paths.createDirectories(target)
     await ledger.flush()
+    // Before the transfer, because after a crash this torrent may no longer know the source.
+    if (action === 'duplicate' && record.role === 'created')
+      for (const heir of handOver(ledger, state, users)) await heir.flush()
     this.newParents.add(dirname(fullPath(target)))
     // A hard link to an incomplete file would let two torrents write to it without knowing of each other.
     const mayLink = isComplete(this.data, this.inspection, file)
@@ -299,10 +300,9 @@ class Mover {
         signal,
         onBytes,
       })
-    if (action === 'duplicate') {
+    if (action === 'duplicate')
       this.kept.push({ path: fullPath(record), reason: users.length > 0 ? 'shared' : 'symlink' })
-      if (record.role === 'created') for (const heir of handOver(ledger, state, users)) this.heirs.add(heir)
-    } else if (record.role !== 'created') this.vacated.push(record)
+    else if (record.role !== 'created') this.vacated.push(record)
     return !done
   }
 }

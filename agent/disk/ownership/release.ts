@@ -38,9 +38,11 @@ export function findUsers(
  * removing the last of them frees the space. Returns the ledgers that the caller must commit.
  */
 export function handOver(ledger: Ledger, state: FileState, users: readonly User[]): Ledger[] {
-  const heirs = users.filter((user) => user.ledger.placed && !user.symlink)
+  const heirs = users.filter((user) => !user.symlink)
   for (const { ledger: heir, file } of heirs) {
-    if (heir.files[file]!.role === 'adopted') heir.update(file, { role: 'created', id: state.id })
+    // An inspection that is in progress would otherwise record the file as adopted.
+    heir.inherited.set(file, state)
+    if (heir.files[file]?.role === 'adopted') heir.update(file, { role: 'created', id: state.id })
     for (const directory of ledger.directories) heir.addDirectory(directory)
   }
   return heirs.map((heir) => heir.ledger)
