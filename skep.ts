@@ -16,27 +16,27 @@ type Run = (args: string[]) => Promise<number>
 const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   [
     'start',
-    'Run a tracker in this terminal, with words for people.',
+    'Run a tracker in this terminal, with human-readable output.',
     async () => (await import('./tracker/start.ts')).startCommand,
   ],
   [
     'tracker',
-    'Run one tracker replica, as a server does.',
+    'Run one tracker replica as a service.',
     async () => (await import('./tracker/start.ts')).trackerCommand,
   ],
   [
     'ctl',
-    'Ask and change a running replica through its control API.',
+    'Inspect and administer a running replica through its control API.',
     async () => (await import('./tracker/ctl.ts')).ctlCommand,
   ],
   [
     'agent',
-    'Download and seed torrents: run an agent, or command one that runs.',
+    'Download and seed torrents: run an agent, or control a running one.',
     async () => (await import('./agent/command.ts')).agentCommand,
   ],
   [
     'multicast',
-    'Serve the local network by multicast, beside a replica.',
+    'Run the sidecar that serves the local network by multicast.',
     async () => (await import('./tracker/multicast.ts')).multicastCommand,
   ],
   [
@@ -46,17 +46,17 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   ],
   [
     'announce',
-    'Announce two peers at a tracker, and see that it tells them of each other.',
+    'Test a tracker: announce two peers and check that each is returned to the other.',
     async () => (await import('./load/announce.ts')).announceCommand,
   ],
   [
     'publish',
-    'Tell a tracker what torrents are, and who seeds them.',
+    'Register the names, sizes and seeders of torrents with a tracker.',
     async () => (await import('./tracker/publish.ts')).publishCommand,
   ],
   [
     'swarms',
-    'List swarms, show one, and watch them, with a token of the cluster.',
+    'List, show or watch swarms. Requires a cluster token.',
     async () => (await import('./tracker/swarms.ts')).swarmsCommand,
   ],
   [
@@ -64,7 +64,7 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
     'Run tracker clusters on Kubernetes.',
     async () => (await import('./operator/main.ts')).operatorCommand,
   ],
-  ['bench', 'Load a tracker and measure it: skep bench udp, skep bench bridge.', async () => bench],
+  ['bench', 'Benchmark a tracker: skep bench udp, skep bench bridge.', async () => bench],
   ['completion', 'Print completions for bash, zsh or fish.', async () => completions],
 ]
 
@@ -79,10 +79,10 @@ async function bench(args: string[]): Promise<number> {
   const [what, ...rest] = args
   if (what === 'udp') return (await import('./load/bench-udp.ts')).benchUdp(rest)
   if (what === 'bridge') return (await import('./load/bench-bridge.ts')).benchBridge(rest)
-  const command = newCommand('skep bench', 'Load a tracker and measure it.').usage('udp|bridge [options]')
+  const command = newCommand('skep bench', 'Benchmark a tracker.').usage('udp|bridge [options]')
   const descriptions = {
-    udp: 'Loads and checks a tracker over UDP.',
-    bridge: 'Speaks UDP for scripts of k6.',
+    udp: 'Generate UDP load and verify the responses.',
+    bridge: 'Run a UDP bridge for k6 scripts.',
   }
   for (const [name, does] of Object.entries(descriptions))
     command.command(name).description(does).helpOption(false)

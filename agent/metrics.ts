@@ -80,7 +80,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
       this.set(agent.agentRow().freeBytes ?? Number.NaN)
     },
   })
-  addProcessMetrics(registry, 'skep_agent')
+  addProcessMetrics(registry)
   return registry
 }
 

@@ -53,11 +53,11 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
         'reqps',
         'Errors, kernel drops and timed-out requests.',
         [
-          `sum by (event) (${rate('skep_udp_events_total', 'event=~"errors|late|waiting_late|parked_full|socket_drops|send_dropped"')})`,
+          `sum by (event) (${rate('skep_udp_events_total', 'event=~"errors|pending_timed_out|waiting_timed_out|pending_full|socket_drops|send_dropped"')})`,
           'UDP {{event}}',
         ],
         [
-          `sum by (event) (${rate('skep_http_events_total', 'event=~"refused_.*|parked_late|waiting_late|connections_refused"')})`,
+          `sum by (event) (${rate('skep_http_events_total', 'event=~"refused_.*|pending_timed_out|waiting_timed_out|connections_refused"')})`,
           'HTTP {{event}}',
         ],
       ),
@@ -65,7 +65,7 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
         'Waiting',
         'none',
         'Announces waiting for a Raft commit, and requests waiting for a leader.',
-        [`sum by (pod) (skep_parked_requests{${SELECTOR}})`, '{{pod}} commit'],
+        [`sum by (pod) (skep_pending_requests{${SELECTOR}})`, '{{pod}} commit'],
         [`sum by (pod) (skep_waiting_requests{${SELECTOR}})`, '{{pod}} leader'],
       ),
     ],
@@ -116,7 +116,8 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
     title: 'Resources',
     panels: [
       line('Memory', 'bytes', 'Resident memory of each replica.', [
-        `skep_memory_bytes{${SELECTOR},kind="resident"}`,
+        // The multicast sidecar has the same metric, but no skep_info.
+        `process_resident_memory_bytes{${SELECTOR}} and on (instance) skep_info{${SELECTOR}}`,
         '{{pod}}',
       ]),
       line('Log size', 'bytes', 'Size of the log entries since the last snapshot.', [

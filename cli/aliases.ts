@@ -2,7 +2,7 @@
 // warning. To end a deprecation period, delete its entry from `ALIASES`.
 
 import type { EventEmitter } from 'node:events'
-import { type Command, Flag } from './command.ts'
+import type { Command } from './command.ts'
 
 /** Maps each deprecated name to its current name. */
 type Renames = Readonly<Record<string, string>>
@@ -17,8 +17,27 @@ export type Aliases = {
 
 /** The deprecated names of each program. */
 export const ALIASES = {
+  tracker: {
+    options: {
+      'allow-private': 'allow-private-ips',
+      'id-grace': 'connection-id-grace',
+      load: 'restore-from',
+      'park-for': 'request-timeout',
+      'raise-level-after': 'raise-cluster-version-after',
+      'save-drop-after': 'backup-max-age',
+      'save-every': 'backup-interval',
+      'save-keep': 'backup-keep',
+      'save-to': 'backup-dir',
+      'target-answers': 'target-response-rate',
+      tickets: 'passkeys',
+      'udp-answer-bytes': 'udp-max-response-size',
+      'udp-gather': 'udp-batch-delay',
+    },
+    values: { 'relay-agents': { ticket: 'passkey' } },
+  },
+  ctl: { commands: { tickets: 'passkeys' }, options: { stay: 'standby' } },
+  publish: { options: { ticket: 'passkey' } },
   agent: { options: { 'with-tickets': 'with-passkeys' } },
-  tracker: {},
 } as const satisfies Record<string, Aliases>
 
 /** Returns the warning for one use of a deprecated name. */
@@ -28,6 +47,10 @@ export const deprecation = (old: string, current: string): string =>
 /** Returns the current name for a deprecated one. Returns any other name unchanged. */
 export const currentName = (renames: Renames | undefined, name: string): string =>
   renames !== undefined && Object.hasOwn(renames, name) ? renames[name]! : name
+
+/** Returns the deprecated name for a current one, for programs of an older release. */
+export const deprecatedName = (renames: Renames | undefined, name: string): string =>
+  Object.entries(renames ?? {}).find(([, current]) => current === name)?.[0] ?? name
 
 /** Replaces a deprecated subcommand at the start of `args`, and reports it through `warn`. */
 export function withCurrentCommand(
@@ -61,7 +84,9 @@ export function addFlagAliases(command: Command, aliases: Aliases): Command {
   for (const [old, current] of flagPairs(aliases)) {
     const target = command.options.find(({ long }) => long === current)
     if (target === undefined) continue
-    const alias = new Flag(old + target.flags.slice(target.flags.indexOf(current) + current.length))
+    const alias = command.createOption(
+      old + target.flags.slice(target.flags.indexOf(current) + current.length),
+    )
     command.addOption(alias.hideHelp()).on(`option:${alias.name()}`, (value: unknown) => {
       warnings.add(deprecation(old, current))
       ;(command as unknown as EventEmitter).emit(`option:${target.name()}`, value)

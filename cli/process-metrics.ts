@@ -1,27 +1,42 @@
-// What Prometheus sees of a process, whatever it does: the same in each of our programs but for the prefix.
-// Refuses: Node's own dozens of metrics, which say little to who runs a tracker.
+// Process metrics under their standard Prometheus names, so that stock dashboards find them.
 
 import { Counter, Gauge, type Registry } from 'prom-client'
 
-/** `prefix`: `skep_agent`. */
-export function addProcessMetrics(registry: Registry, prefix: string): void {
-  const registers = [registry]
-  new Counter({
-    name: `${prefix}_cpu_seconds_total`,
-    help: 'Time of a core that the process has used',
-    registers,
-    collect() {
+export const PROCESS_METRICS = [
+  {
+    name: 'process_cpu_seconds_total',
+    kind: 'counter',
+    help: 'User and system CPU time of the process',
+    read(): number {
       const { user, system } = process.cpuUsage()
-      this.reset()
-      this.inc((user + system) / 1e6)
+      return (user + system) / 1e6
     },
-  })
-  new Gauge({
-    name: `${prefix}_memory_bytes`,
+  },
+  {
+    name: 'process_resident_memory_bytes',
+    kind: 'gauge',
     help: 'Resident memory of the process',
-    registers,
-    collect() {
-      this.set(process.memoryUsage.rss())
-    },
-  })
+    read: () => process.memoryUsage.rss(),
+  },
+  {
+    name: 'process_start_time_seconds',
+    kind: 'gauge',
+    help: 'Unix time at which the process started',
+    read: () => Math.round(performance.timeOrigin / 1000),
+  },
+] as const
+
+/** Registers `PROCESS_METRICS`, which are read at each scrape. */
+export function addProcessMetrics(registry: Registry): void {
+  for (const { name, kind, help, read } of PROCESS_METRICS) {
+    const metric: Counter | Gauge = new (kind === 'counter' ? Counter : Gauge)({
+      name,
+      help,
+      registers: [registry],
+      collect() {
+        metric.reset()
+        metric.inc(read())
+      },
+    })
+  }
 }

@@ -22,8 +22,8 @@ import { environment, startTracker, trackerReady } from './tracker-process.ts'
 
 const SKEP = fileURLToPath(new URL('../skep.ts', import.meta.url))
 
-test('who signs or has a ticket is served, everybody else hears why not, and revoked means refused', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-tickets-'))
+test('who signs or has a passkey is served, everybody else hears why not, and revoked means refused', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-passkeys-'))
   const started: Program[] = []
   t.after(async () => {
     await Promise.all(started.map((program) => program.stop()))
@@ -35,8 +35,8 @@ test('who signs or has a ticket is served, everybody else hears why not, and rev
     ...{ dataDir, log: join(folder, 'r0.log'), hosts: ['127.0.0.1'], udpPort, httpPort },
     more: [
       ...['--control-port', `${control}`, '--replica-port', `${replica}`, '--proxied-udp-port', '0'],
-      ...['--health-port', '0', '--memory', '16MiB', '--udp-workers', '1', '--allow-private', 'on'],
-      ...['--interval', '10s', '--tickets', 'required'],
+      ...['--health-port', '0', '--memory', '16MiB', '--udp-workers', '1', '--allow-private-ips', 'on'],
+      ...['--interval', '10s', '--passkeys', 'required'],
     ],
   })
   started.push(tracker.program)
@@ -50,7 +50,7 @@ test('who signs or has a ticket is served, everybody else hears why not, and rev
   const { key } = await ctl('keys', 'add', 'signer')
   const keyFile = join(folder, 'client.key')
   writeFileSync(keyFile, `${key}\n`, { mode: 0o600 })
-  const { announce, ticket } = await ctl('tickets', 'add', 'guest')
+  const { announce, passkey } = await ctl('passkeys', 'add', 'guest')
 
   const urls = [`http://127.0.0.1:${httpPort}/announce`, `udp://127.0.0.1:${udpPort}/announce`] as const
   const start = async (name: string, ...more: string[]): Promise<Agent> => {
@@ -72,7 +72,7 @@ test('who signs or has a ticket is served, everybody else hears why not, and rev
   const works = (agent: Agent, so: boolean): Promise<true> =>
     until('word of the trackers', AGENT_PATIENCE_MS, async () => {
       const rows = await trackersOf(agent, infoHash)
-      const refused = rows.some(({ problem }) => /ticket|signature/.test(problem ?? ''))
+      const refused = rows.some(({ problem }) => /passkey|signature/.test(problem ?? ''))
       return (so ? rows.some(({ state }) => state === 'working') && !refused : refused) || undefined
     })
   await works(signer!, true)
@@ -84,8 +84,8 @@ test('who signs or has a ticket is served, everybody else hears why not, and rev
   assert.equal((await stranger!.link.ask({ command: 'list' })).torrents[0]!.peers, 0)
 
   await ctl('keys', 'revoke', 'signer')
-  await ctl('tickets', 'revoke', 'guest')
+  await ctl('passkeys', 'revoke', 'guest')
   await Promise.all([signer!, guest!].map((agent) => works(agent, false)))
   for (const { dataDir: at } of [signer!, guest!, stranger!])
-    assert.doesNotMatch(readFileSync(`${at}.log`, 'utf8'), new RegExp(`${ticket}|${key}`))
+    assert.doesNotMatch(readFileSync(`${at}.log`, 'utf8'), new RegExp(`${passkey}|${key}`))
 })

@@ -36,7 +36,7 @@ async function startCluster(folder: string): Promise<Replica[]> {
           ...['--replica-port', String(ports[i]), '--network-key-file', keyFile],
           ...['--proxied-udp-port', '0', '--health-port', '0', '--memory', '16MiB', '--udp-workers', '1'],
           // So that everybody comes again within the test.
-          ...['--interval', '10s', '--allow-private', 'on'],
+          ...['--interval', '10s', '--allow-private-ips', 'on'],
         ],
       })
       started.push(tracker.program)

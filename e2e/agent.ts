@@ -66,7 +66,7 @@ async function all({ only = '', quick, keep }: Values): Promise<number> {
   const tracker = startTracker({
     ...{ dataDir: join(folder, 'tracker'), log: join(folder, 'tracker.log') },
     ...{ udpPort: UDP_PORT, httpPort: HTTP_PORT, hosts: ['0.0.0.0', '::'] },
-    more: ['--allow-private', 'on', '--interval', '30s', '--interval-max', '60s', '--interval-min', '5s'],
+    more: ['--allow-private-ips', 'on', '--interval', '30s', '--interval-max', '60s', '--interval-min', '5s'],
   })
   const failed: string[] = []
   try {

@@ -13,7 +13,7 @@ import { installClients, installPackages } from './clients/install.ts'
 import { matrixHosts, playMatrix } from './clients/matrix.ts'
 import { HTTP_PORT, NAME_6, pairName, planPairs, playPair, type Run, UDP_PORT } from './clients/pairs.ts'
 import { type Client, clientsHere } from './clients/programs.ts'
-import { playTickets, ticketHosts, wantsTickets } from './clients/tickets.ts'
+import { passkeyHosts, playPasskeys, wantsPasskeys } from './clients/tickets.ts'
 import { AVAHI, hasAvahi } from './lan/avahi.ts'
 import { NEAR_HOSTS, playNear, wantsNear } from './lan/near.ts'
 import { buildNetwork, type Host, HUB_6, loopback } from './network.ts'
@@ -30,7 +30,7 @@ Real clients (aria2, transmission, qBittorrent, rtorrent, libtorrent's binding) 
 files are compared. As root each client has a host of its own (network namespaces), missing Debian packages are
 installed; all are at a cluster whose leader is killed, which loses a replica, whose disks are full; and each meets each
 failure that a tracker can have, and must come back as docs/reference/http.md says; each is refused by a private tracker without
-a ticket, and served with one (docs/operations/private-tracker.md); and they find each other on a local network where nobody is
+a passkey, and served with one (docs/operations/private-tracker.md); and they find each other on a local network where nobody is
 told an address (docs/operations/lan-discovery.md). Otherwise all run on loopback, without transmission, which ignores trackers there. libtorrent comes from PyPI.
 
   --only TEXT    only the runs whose name contains it
@@ -54,7 +54,7 @@ async function openTracker(other: string | undefined, folder: string): Promise<P
     udpPort: UDP_PORT,
     httpPort: HTTP_PORT,
     hosts: ['0.0.0.0', '::'],
-    more: ['--allow-private', 'on', '--interval', '30s', '--interval-max', '60s', '--interval-min', '5s'],
+    more: ['--allow-private-ips', 'on', '--interval', '30s', '--interval-max', '60s', '--interval-min', '5s'],
   })
   await trackerReady(tracker)
   return tracker.program
@@ -100,8 +100,8 @@ async function all(options: Options): Promise<number> {
   const matrix = ours ? matrixHosts(only) : 0
   const folder = mkdtempSync(join(tmpdir(), 'skep-clients-'))
   const near = ours && wantsNear(only) ? NEAR_HOSTS : 0
-  const tickets = ours && wantsTickets(only) ? ticketHosts(clients.length) : 0
-  const names = Array.from({ length: 2 * LANES + cluster + matrix + tickets + near }, (_, i) => `host ${i}`)
+  const passkeys = ours && wantsPasskeys(only) ? passkeyHosts(clients.length) : 0
+  const names = Array.from({ length: 2 * LANES + cluster + matrix + passkeys + near }, (_, i) => `host ${i}`)
   const hosts = options.hosts ? await buildNetwork(names) : names.map(() => loopback)
   if (options.hosts) nameTracker(join(folder, 'hosts'))
   const parts: Promise<Outcome[]>[] = []
@@ -115,9 +115,9 @@ async function all(options: Options): Promise<number> {
     const given = { clients, only, say, folder: join(folder, 'cluster') }
     parts.push(playCluster({ ...given, hosts: hosts.slice(2 * LANES, 2 * LANES + cluster) }))
   }
-  if (tickets > 0) {
+  if (passkeys > 0) {
     const theirs = hosts.slice(2 * LANES + cluster + matrix)
-    parts.push(playTickets({ clients, say, hosts: theirs, folder: join(folder, 'tickets') }))
+    parts.push(playPasskeys({ clients, say, hosts: theirs, folder: join(folder, 'passkeys') }))
   }
   if (near > 0)
     parts.push(playNear({ clients, only, say, hosts: hosts.slice(-near), folder: join(folder, 'near') }))

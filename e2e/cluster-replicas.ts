@@ -44,6 +44,8 @@ export type Status = {
     readonly role: string
     /** By whose rules the log is read; 0.1.0 does not say. */
     readonly level?: number
+    /** The name of `level` in releases after 0.4.0. */
+    readonly clusterVersion?: number
     readonly term?: string
     readonly leaderId?: string
     readonly commitIndex?: string
@@ -136,7 +138,14 @@ export class Replicas {
       more: [
         ...['--name', name, '--network-key-file', this.keyFile, '--replica-host', seat.address],
         ...['--replica-port', String(REPLICA_PORT), '--control-host', seat.address],
-        ...['--control-port', String(CONTROL_PORT), '--allow-private', 'on', '--udp-answer-bytes', '1472B'],
+        ...[
+          '--control-port',
+          String(CONTROL_PORT),
+          '--allow-private-ips',
+          'on',
+          '--udp-max-response-size',
+          '1472B',
+        ],
         // A small log, so that snapshots are taken and sent within the run.
         ...['--udp-workers', '1', '--memory', '64MiB', '--snapshot-log-size', '1MiB', '--allow-faults', 'on'],
         ...[

@@ -35,9 +35,9 @@ export const startAt = (place: Place): Tracker =>
       // What a flood is answered need not be stored.
       ...['--flood-threshold', '0'],
       ...[
-        '--allow-private',
+        '--allow-private-ips',
         'on',
-        '--udp-answer-bytes',
+        '--udp-max-response-size',
         '1472B',
         '--udp-workers',
         '1',

@@ -8,9 +8,9 @@ import { clientKeyLine, type Hmac, readClientKey, signedTarget, signedUrlData } 
 import { parseBearerToken } from '../tracker/control/guard.ts'
 import { Tokens } from '../tracker/control/tokens.ts'
 import { Gate } from '../tracker/credentials/gate.ts'
+import { encodePasskey, keySecret } from '../tracker/credentials/passkey.ts'
 import { ADMITTED } from '../tracker/credentials/refusals.ts'
 import { PresentedCredential } from '../tracker/credentials/shown.ts'
-import { encodePasskey, keySecret } from '../tracker/credentials/ticket.ts'
 import { Apply } from '../tracker/swarm/apply.ts'
 import { addEntry } from '../tracker/swarm/credential-entry.ts'
 import { credentialKeys, credentialsOf } from '../tracker/swarm/credentials.ts'
@@ -29,28 +29,28 @@ const TOKEN = `skep_${'a1-_'.repeat(10)}xyz`
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 
 /** A cluster that asks for tickets, and has some, and a client key. */
-function cluster(): { store: Store; tickets: string[]; key: Parameters<typeof signedUrlData>[0] } {
+function cluster(): { store: Store; passkeys: string[]; key: Parameters<typeof signedUrlData>[0] } {
   const limits = limitsFor(1 << 20, false)
   const store = new Store(allocate(limits, true))
   const log = new Apply(store, { part: () => {}, batch: () => {} })
   const ids = { clusterId: '00112233445566778899aabbccddeeff', hashSeed: 1, idKey: [1, 2] as const }
-  const settings = { ...DEFAULT_SETTINGS, tickets: 'required' as const }
+  const settings = { ...DEFAULT_SETTINGS, passkeys: 'required' as const }
   log.apply(bootstrapEntry({ ...ids, limits, settings, hashKey: [1, 2, 3, 4], level: MAX_CLUSTER_VERSION }))
   log.apply(settingsEntry(settings))
   const spare = new Uint8Array(64).fill(7)
   for (let i = 0; i < 8; i++)
-    log.apply(addEntry({ kind: 'ticket', name: `t${i}`, madeSeconds: 1, mark: i, spare }))
+    log.apply(addEntry({ kind: 'passkey', name: `t${i}`, madeSeconds: 1, mark: i, spare }))
   log.apply(addEntry({ kind: 'key', name: 'k', madeSeconds: 1, mark: 9, spare }))
-  const { generation, ticketKey, clientSecret } = credentialKeys(store)
-  const tickets = credentialsOf(store, 'ticket').map(({ number }) =>
-    encodePasskey({ key: ticketKey!, generation, number, expirySeconds: 0, infoHash: null }),
+  const { generation, passkeyKey, clientSecret } = credentialKeys(store)
+  const passkeys = credentialsOf(store, 'passkey').map(({ number }) =>
+    encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null }),
   )
   const { number } = credentialsOf(store, 'key')[0]!
-  return { store, tickets, key: { name: 'k', number, secret: keySecret(clientSecret!, number) } }
+  return { store, passkeys, key: { name: 'k', number, secret: keySecret(clientSecret!, number) } }
 }
 
 export function credentialTargets(): FuzzTarget[] {
-  const { store, tickets, key } = cluster()
+  const { store, passkeys, key } = cluster()
   const gate = new Gate(store, () => SECONDS * 1000)
   const shown = new PresentedCredential()
   const words = new Int32Array(5)
@@ -59,15 +59,15 @@ export function credentialTargets(): FuzzTarget[] {
   const admits = (): boolean => gate.judge(shown, words, 0) === ADMITTED
   const byUdp = signedUrlData(key, ANNOUNCE, '/announce', hmac)
   const url = (random: Random): string =>
-    random.pick([`/announce?t=${random.pick(tickets)}`, `/t/${random.pick(tickets)}/announce`, byUdp])
+    random.pick([`/announce?t=${random.pick(passkeys)}`, `/t/${random.pick(passkeys)}/announce`, byUdp])
   return [
-    target('tickets in URL data', (random, keep) => {
+    target('passkeys in URL data', (random, keep) => {
       const bytes = mutateBytes(random, Buffer.from(url(random), 'latin1'), URL_MOST)
       keep(bytes)
       shown.urlData(bytes, bytes.length, ANNOUNCE, 0, ANNOUNCE.length)
       const text = Buffer.from(bytes).toString('latin1')
-      const good = [...tickets, byUdp.slice('/announce?'.length)].some((each) => text.includes(each))
-      if (admits() && !good) throw new Error('let in without a ticket')
+      const good = [...passkeys, byUdp.slice('/announce?'.length)].some((each) => text.includes(each))
+      if (admits() && !good) throw new Error('let in without a passkey')
     }),
     target('signed queries', (random, keep) => {
       const nonce = String(random.word()).padStart(16, 'n')

@@ -88,7 +88,7 @@ const good = {
       'host: [127.0.0.1, "::1"]',
       'memory: 64MiB',
       'interval: 30m',
-      'allow-private: auto',
+      'allow-private-ips: auto',
       `name: r${random.below(9)}`,
     ]
       .filter(() => random.below(3) > 0)

@@ -45,7 +45,7 @@ export async function fuzzSocket(
     udpPort: ports.udp,
     httpPort: ports.http,
     hosts: [HOST],
-    more: ['--allow-private', 'on', '--memory', '64MiB', '--udp-workers', '1'],
+    more: ['--allow-private-ips', 'on', '--memory', '64MiB', '--udp-workers', '1'],
   })
   const result: SocketResult = { sent: 0, seen: [], faults: [] }
   const sources: Source[] = []
@@ -77,7 +77,7 @@ export async function fuzzSocket(
     if (logged > LOG_MOST_BYTES) result.faults.push(`${logged} bytes logged: ${logTail(log, 2)}`)
     const after = await stats(ports.http)
     const grew = (name: string): number => (after.udp[name] ?? 0) - (before.udp[name] ?? 0)
-    result.seen.push(`received ${grew('received')}, answered ${grew('answered')}`)
+    result.seen.push(`received ${grew('received')}, answered ${grew('responses')}`)
     result.seen.push(MUST_GROW.map((name) => `${name} ${grew(name)}`).join(', '))
     for (const name of MUST_GROW) if (!(grew(name) > 0)) result.faults.push(`nothing was counted as ${name}`)
     await properClient(ports.udp, result)

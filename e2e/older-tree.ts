@@ -5,6 +5,7 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { ALIASES, deprecatedName } from '@skep/cli/aliases.ts'
 import { cached } from '@skep/testing/tools/cache.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -25,6 +26,14 @@ export type Tree = {
 }
 
 export const THIS_TREE: Tree = { root: ROOT, node: process.execPath, version: versionOf(ROOT) }
+
+/** Returns tracker arguments that `tree` accepts: an older release knows only the deprecated flag names. */
+export const flagsFor = (tree: Tree, args: readonly string[]): readonly string[] =>
+  tree.root === ROOT
+    ? args
+    : args.map((arg) =>
+        arg.replace(/(?<=^--)[\w-]+/, (flag) => deprecatedName(ALIASES.tracker.options, flag)),
+      )
 
 export function versionOf(root: string): string {
   return (JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { version: string }).version

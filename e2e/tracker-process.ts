@@ -2,7 +2,7 @@
 // Refuses: to look inside; it is told by options and asked through its ports.
 
 import { join } from 'node:path'
-import { THIS_TREE, type Tree } from './older-tree.ts'
+import { flagsFor, THIS_TREE, type Tree } from './older-tree.ts'
 import { type Program, startProgram, until } from './processes.ts'
 
 const READY_MS = 60_000
@@ -38,7 +38,7 @@ export const trackerCommand = ({ tree = THIS_TREE, ...options }: TrackerOptions)
     options.hosts.join(','),
   ],
   ...['--udp-port', String(options.udpPort), '--http-port', String(options.httpPort)],
-  ...['--control-port', '0', '--log-format', 'json', ...(options.more ?? [])],
+  ...['--control-port', '0', '--log-format', 'json', ...flagsFor(tree, options.more ?? [])],
 ]
 
 export const startTracker = (options: TrackerOptions): Tracker => ({

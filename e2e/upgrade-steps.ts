@@ -12,7 +12,7 @@ import { ClusterClient, type Place } from './cluster-client.ts'
 import { memberReady, remove } from './cluster-faults.ts'
 import { History } from './cluster-history.ts'
 import { leaseOf, orEnded, serving } from './cluster-life.ts'
-import { type Replica, Replicas } from './cluster-replicas.ts'
+import { type Replica, Replicas, type Status } from './cluster-replicas.ts'
 import { BOUND_MS, Users } from './cluster-users.ts'
 import type { Host } from './network.ts'
 import { THIS_TREE, type Tree } from './older-tree.ts'
@@ -48,6 +48,9 @@ export type UpgradeOptions = {
   readonly keep: boolean
   readonly say: (line: string) => void
 }
+
+const clusterVersionOf = (status: Status | undefined): number | undefined =>
+  status?.raft?.clusterVersion ?? status?.raft?.level
 
 export type Row = {
   readonly what: string
@@ -119,7 +122,7 @@ class Upgrade {
     await this.whole(BIRTH_MS)
     this.users.start()
     await this.step('three replicas of the older version', async () => {})
-    const kept = (await replicas.status(replicas.all[0]!))?.raft?.level ?? FIRST_LEVEL
+    const kept = clusterVersionOf(await replicas.status(replicas.all[0]!)) ?? FIRST_LEVEL
 
     // Forward until one is left: whatever is new stays off while it is there.
     const saved = await this.save(older, 'older.skep')
@@ -147,6 +150,7 @@ class Upgrade {
     await this.move(returns, older)
 
     // For good: all agree to the new level, and who does not know it stays out.
+    // The deprecated flag is used on purpose: old command lines must keep working.
     replicas.optionsOf = (tree) => (tree === THIS_TREE ? ['--raise-level-after', AGREE_AFTER] : [])
     await this.move(returns, THIS_TREE)
     for (const replica of replicas.all.filter((each) => each !== returns)) await this.move(replica, THIS_TREE)
@@ -158,7 +162,7 @@ class Upgrade {
   private async levelIs(level: number): Promise<void> {
     await until(`level ${level} everywhere`, HEAL_MS, async () => {
       const all = await Promise.all(this.replicas.all.map((each) => this.replicas.status(each)))
-      return all.every((status) => status?.raft?.level === level) || undefined
+      return all.every((status) => clusterVersionOf(status) === level) || undefined
     })
   }
 
@@ -364,7 +368,7 @@ class Upgrade {
       const tracker = startTracker({
         ...{ tree, dataDir, log: `${saved.file}.log`, udpPort: 6969, httpPort: 8168, hosts: [host.address4] },
         before: host.enter,
-        more: ['--name', 's0', '--allow-private', 'on', '--udp-workers', '1', '--memory', '64MiB'],
+        more: ['--name', 's0', '--allow-private-ips', 'on', '--udp-workers', '1', '--memory', '64MiB'],
       })
       try {
         await trackerReady(tracker, host.address4)

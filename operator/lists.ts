@@ -4,8 +4,8 @@
 import {
   AccessList,
   AccessOperation,
-  AllowPrivate,
-  TicketMode,
+  AllowPrivateIps,
+  PasskeyMode,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { ControlClients } from './members.ts'
 import type { MemberAddress } from './model/ports.ts'
@@ -33,11 +33,11 @@ export type Lists = {
 export type ManagedSettings = Required<Pick<TrackerClusterSpec, 'allowPrivate' | 'passkeys'>>
 
 const LISTS = { Allow: AccessList.ALLOW, Deny: AccessList.DENY, Networks: AccessList.NETWORKS } as const
-const PRIVATE = { auto: AllowPrivate.AUTO, on: AllowPrivate.ON, off: AllowPrivate.OFF } as const
+const PRIVATE = { auto: AllowPrivateIps.AUTO, on: AllowPrivateIps.ON, off: AllowPrivateIps.OFF } as const
 const PASSKEY_MODES = {
-  off: TicketMode.OFF,
-  optional: TicketMode.OPTIONAL,
-  required: TicketMode.REQUIRED,
+  off: PasskeyMode.OFF,
+  optional: PasskeyMode.OPTIONAL,
+  required: PasskeyMode.REQUIRED,
 } as const
 const TIMEOUT_MS = 10_000
 
@@ -69,15 +69,15 @@ export const liveLists = (clients: ControlClients): Lists => {
     async settings(at) {
       const { settings } = await clients(at).getSettings({}, { timeoutMs })
       return {
-        ...enumField('allowPrivate', PRIVATE, settings?.allowPrivate),
-        ...enumField('passkeys', PASSKEY_MODES, settings?.tickets),
+        ...enumField('allowPrivate', PRIVATE, settings?.allowPrivateIps),
+        ...enumField('passkeys', PASSKEY_MODES, settings?.passkeys),
       }
     },
     async setSettings(at, { allowPrivate, passkeys }) {
       await clients(at).changeSettings(
         {
-          ...(allowPrivate === undefined ? {} : { allowPrivate: PRIVATE[allowPrivate] }),
-          ...(passkeys === undefined ? {} : { tickets: PASSKEY_MODES[passkeys] }),
+          ...(allowPrivate === undefined ? {} : { allowPrivateIps: PRIVATE[allowPrivate] }),
+          ...(passkeys === undefined ? {} : { passkeys: PASSKEY_MODES[passkeys] }),
         },
         { timeoutMs },
       )

@@ -165,7 +165,7 @@ export const reportOf = (s: StatusResponse): MemberReport => {
     version: s.version,
     ready: s.ready,
     notReady: s.notReady,
-    birthAwaits: s.birthAwaits,
+    birthAwaits: s.bootstrapPendingReason,
     draining: s.draining,
     networkKeys: s.networkKeys,
     clusterID: raft?.clusterId ?? '',
@@ -176,7 +176,7 @@ export const reportOf = (s: StatusResponse): MemberReport => {
     commitIndex: number(raft?.commitIndex),
     lastIndex: number(raft?.lastIndex),
     changing: (raft?.changing ?? false) || (raft?.joint ?? false),
-    awaits: raft?.awaits ?? '',
+    awaits: raft?.pendingReason ?? '',
     removed: raft?.removed ?? '',
     members: (raft?.members ?? []).map(
       (m): RaftMember => ({
@@ -201,7 +201,7 @@ export const reportOf = (s: StatusResponse): MemberReport => {
     tableShare: utilizationOf(table),
     diskFull: disk?.full ?? false,
     xdpFault: xdpErrorOf(s.warnings),
-    certificates: s.certificates.map(({ use, expiresAt, fault }) => ({
+    certificates: s.certificates.map(({ use, expiresAt, error: fault }) => ({
       purpose: use === 'replica' ? 'replica-tls' : 'tls',
       expiresMs: Number(expiresAt) * 1000,
       fault,

@@ -123,7 +123,11 @@ const WALLS: readonly Wall[] = [
   { in: 'tracker/opening/', may: ['tracker/', 'wire/', 'raft/', 'cli/', 'pwa/files.ts'] },
   { in: 'load/', may: ['testing/tools/', 'wire/', 'cli/'] },
   { in: 'operator/plan/', may: ['operator/desired/', 'operator/model/', 'wire/'], node: false },
-  { in: 'operator/desired/', may: ['operator/plan/', 'operator/model/', 'wire/'], node: false },
+  {
+    in: 'operator/desired/',
+    may: ['operator/plan/', 'operator/model/', 'wire/', 'cli/aliases.ts'],
+    node: false,
+  },
   { in: 'operator/model/', may: ['wire/'], node: false },
   { in: 'operator/kube/', may: ['operator/model/', 'cli/'] },
   { in: 'operator/', may: ['operator/', 'wire/', 'cli/'] },

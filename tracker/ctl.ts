@@ -2,7 +2,9 @@
 // is a table, or JSON with `--json`. By default the token is derived from the network key in the data
 // directory.
 
+import { ALIASES, addFlagAliases, flagWarnings, withCurrentCommand } from '@skep/cli/aliases.ts'
 import { type Command, newCommand } from '@skep/cli/command.ts'
+import { complain } from '@skep/cli/complain.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { OPTIONS } from './config/options.ts'
 import { addConfigFlags } from './config/table.ts'
@@ -13,13 +15,13 @@ import { CERTS_CALLS } from './ctl/certs.ts'
 import { DOCTOR_CALLS } from './ctl/doctor.ts'
 import { KEYS_CALLS } from './ctl/keys.ts'
 import { MEMBERS_CALLS } from './ctl/members.ts'
+import { PASSKEY_CALLS } from './ctl/passkeys.ts'
 import { RECOVER_CALLS } from './ctl/recover.ts'
 import { CA_OPTION } from './ctl/secure.ts'
 import { SETTINGS_CALLS } from './ctl/settings.ts'
 import { SNAPSHOT_CALLS } from './ctl/snapshot.ts'
 import { STATUS_CALLS } from './ctl/status.ts'
 import { STOP_CALLS } from './ctl/stop.ts'
-import { PASSKEY_CALLS } from './ctl/tickets.ts'
 import { TOKEN_CALLS } from './ctl/token.ts'
 import { TOP_CALLS } from './ctl/top.ts'
 import { TOKEN_FILE } from './keys/token-file.ts'
@@ -56,16 +58,19 @@ const PROCESS: CtlIo = {
 
 export async function ctlCommand(args: string[], io: CtlIo = PROCESS): Promise<number> {
   let code = OK
-  const program = newCommand('skep ctl', 'Ask and change a running replica through its control API.')
+  const warn = (message: string): void => complain(message, io.err)
+  const program = newCommand('skep ctl', 'Inspect and administer a running replica through its control API.')
   program.usage('[options] <command>').enablePositionalOptions(false)
   for (const call of CALLS) {
     const command = commandOf(program, call)
     command.action(async (...given: unknown[]) => {
       const words = given.slice(0, -2).flat() as string[]
+      for (const warning of flagWarnings(command)) warn(warning)
       code = (await runSubcommand(call, command, words, io)) ?? OK
     })
   }
-  await program.parseAsync(args.length === 0 ? ['--help'] : args, { from: 'user' })
+  const current = withCurrentCommand(args, ALIASES.ctl, warn)
+  await program.parseAsync(args.length === 0 ? ['--help'] : current, { from: 'user' })
   return await exitIfReadsHang(code)
 }
 
@@ -74,7 +79,7 @@ function commandOf(program: Command, call: CtlSubcommand): Command {
   for (const [syntax, text, defaultValue] of call.words ?? []) command.argument(syntax, text, defaultValue)
   for (const [flags, text] of call.options ?? []) command.option(flags, text)
   if (call.keys === undefined) command.option(...CA_OPTION)
-  return command
+  return addFlagAliases(command, ALIASES.ctl)
     .option(...TOKEN_FILE)
     .option('--json', 'Print JSON instead of a table.')
     .addHelpText('after', examplesOf(call))

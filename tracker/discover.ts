@@ -22,7 +22,7 @@ export async function discoverCommand(args: string[]): Promise<number> {
     TABLE,
     DISCOVER_KEYS,
   )
-    .option('--timeout <duration>', 'How long to go on asking until somebody answers.', DEFAULT_TIMEOUT)
+    .option('--timeout <duration>', 'How long to wait for the first response.', DEFAULT_TIMEOUT)
     .option('--json', 'Print JSON: an array of clusters.')
   await command.parseAsync(args, { from: 'user' })
   const { config } = configOf(command, TABLE, process.env)

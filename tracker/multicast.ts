@@ -12,7 +12,7 @@ import { exitIfReadsHang } from './opening/leave.ts'
 
 export async function multicastCommand(args: string[]): Promise<number> {
   const command = addFlags(
-    newCommand('skep multicast', 'Serve the local network by multicast, beside a replica.'),
+    newCommand('skep multicast', 'Run the sidecar that serves the local network by multicast.'),
     TABLE,
   )
   await command.parseAsync(args, { from: 'user' })

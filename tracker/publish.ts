@@ -5,6 +5,7 @@
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { Code } from '@connectrpc/connect'
+import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/aliases.ts'
 import { newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
 import { complain, fileFault } from '@skep/cli/complain.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
@@ -32,7 +33,7 @@ const MAX_FILES = 10_000
 export const PUBLISH_WORDS = [
   '--http',
   '--port',
-  '--ticket',
+  '--passkey',
   '--replace',
   '--json',
   '--token-file',
@@ -41,7 +42,7 @@ export const PUBLISH_WORDS = [
 
 type Options = {
   readonly port: number
-  readonly ticket: string
+  readonly passkey: string
   readonly replace?: true
   readonly json?: true
 }
@@ -49,24 +50,25 @@ type Outcome = { readonly exitCode: number; readonly json: readonly object[] }
 
 export async function publishCommand(args: string[]): Promise<number> {
   const command = addConnectionFlags(
-    newCommand('skep publish', 'Tell a tracker what torrents are, and who seeds them.'),
+    newCommand('skep publish', 'Register the names, sizes and seeders of torrents with a tracker.'),
   )
-    .argument('<file.torrent...>', 'files of version 1, 2 or both')
+    .argument('<file.torrent...>', 'v1, v2 or hybrid torrents')
     .option(
       '--port <port>',
-      'Of the client that seeds them, at the address that this comes from.',
+      'Listen port of the client on this machine that seeds the torrents.',
       wholeNumber(1, 65_535),
       DEFAULT_PEER_PORT,
     )
     .option(
-      '--ticket <ticket>',
-      'Of a private tracker: yours, or the announce URL that has it.',
+      '--passkey <passkey>',
+      'Your passkey for a private tracker, or an announce URL that contains it.',
       (text) => ticketOf(text) ?? text,
       '',
     )
-    .option('--replace', "Change what somebody else has published: needs the cluster's network key.")
-    .option('--json', 'Print JSON instead of sentences.')
-  command.parse(args, { from: 'user' })
+    .option('--replace', "Replace an existing registration. Requires the cluster's network key.")
+    .option('--json', 'Print JSON instead of text.')
+  addFlagAliases(command, ALIASES.publish).parse(args, { from: 'user' })
+  for (const warning of flagWarnings(command)) complain(warning)
   const options = command.opts<Options>()
   if (command.args.length > MAX_FILES) throw new UsageError(`at most ${MAX_FILES} files at once`)
   const outcomes: Outcome[] = []
@@ -100,7 +102,7 @@ function warnIfLoopback(urls: readonly string[]): void {
 
 /** Publishes one swarm. Rejects with `CallError`. */
 type Publish = (
-  request: ReturnType<typeof publishRequest> & { readonly ticket: string },
+  request: ReturnType<typeof publishRequest> & { readonly passkey: string },
 ) => Promise<PublishResponse>
 type Publisher = { readonly publish: Publish; readonly urls: readonly string[] }
 
@@ -155,7 +157,7 @@ async function publishUnlessKnown(
 async function publishFile(
   { publish, urls }: Publisher,
   file: string,
-  { port, ticket, json }: Options,
+  { port, passkey, json }: Options,
 ): Promise<Outcome> {
   const results: object[] = []
   const lines: string[] = []
@@ -164,7 +166,7 @@ async function publishFile(
     const { infoHashV1, infoHashV2, name, sizeBytes } = metainfo
     const magnet = magnetLink({ infoHashV1, infoHashV2, name, sizeBytes, trackers: urls })
     for (const infoHash of swarmHashes(metainfo)) {
-      const request = { ...publishRequest(metainfo, infoHash, port), ticket }
+      const request = { ...publishRequest(metainfo, infoHash, port), passkey }
       const response = await publish(request)
       const asSaid = matchesPublication(request, response.publication!)
       results.push({ file, ...swarmJson({ ...response, infoHash }), known: response.known, asSaid, magnet })

@@ -131,7 +131,7 @@ test('a tracker serves announces, keeps its peers across a restart and exits wit
   assert.match((await second.get(announce(7002))).text, /8:completei2e/)
   const stats = JSON.parse((await second.get('/stats')).text)
   assert.deepEqual([stats.role, stats.members, stats.torrents, stats.peers], ['leader', 1, 1, 2])
-  assert.ok(stats.answers >= 1)
+  assert.ok(stats.responses >= 1)
   assert.match((await second.get('/metrics')).text, /^skep_peers\{family="ipv4"\} 2$/m)
   second.child.kill('SIGINT')
   assert.equal((await second.end).code, 0)

@@ -3,6 +3,7 @@
 
 import { CertificateError } from '@skep/cli/certificates.ts'
 import { newCommand } from '@skep/cli/command.ts'
+import { complain } from '@skep/cli/complain.ts'
 import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
@@ -29,15 +30,15 @@ import { UdpOpenError } from './udp/start.ts'
 export const trackerCommand = (args: string[]): Promise<number> =>
   command(
     'skep tracker',
-    'Run one tracker replica, as a server does.',
+    'Run one tracker replica as a service.',
     args,
     'auto',
     (running, id, config, log) => {
       const { ports, hosts } = running
       log.info({ id, ...ports, hosts, dataDir: config.dataDir }, 'answering')
-      const { allowPrivate, tickets } = running.settings()
+      const { allowPrivate, passkeys } = running.settings()
       // `skep start --replicas` waits for this message.
-      process.send?.({ id, ...ports, hosts, allowPrivate, tickets } satisfies ReplicaReady)
+      process.send?.({ id, ...ports, hosts, allowPrivate, passkeys } satisfies ReplicaReady)
     },
   )
 
@@ -67,17 +68,22 @@ async function command(
   if (format === 'pretty') addAgentFlags(addReplicasFlag(parsed))
   await parsed.parseAsync(args, { from: 'user' })
   const configured = configOf(parsed, process.env, readOverrides)
-  const { config, print } = configured
+  const { config, print, warnings } = configured
   if (print !== null) {
+    for (const warning of warnings) complain(warning)
     process.stdout.write(print)
     return OK
   }
   const replicas = format === 'pretty' ? replicasOf(parsed) : 1
   const agent = format === 'pretty' ? agentArgs(parsed, configured, process.env) : null
-  if (replicas > 1) return await runCluster(configured, replicas, agent)
+  if (replicas > 1) {
+    for (const warning of warnings) complain(warning)
+    return await runCluster(configured, replicas, agent)
+  }
   process.title = `skep ${config.name}`
   const logFormat = config.logFormat === 'auto' ? format : config.logFormat
   const log = openLogger({ level: config.logLevel, format: logFormat, name: config.name })
+  for (const warning of warnings) log.warn(warning)
   const signals = catchSignals()
   if (format === 'pretty') STANDARD_OUTPUT.write(startingMessage(config))
   if (signals.opening.aborted) {
@@ -98,10 +104,10 @@ async function command(
       greet(running, await running.number(), config, log)
       if (agent !== null) {
         const { hosts, ports } = running
-        const { allowPrivate, tickets } = running.settings()
+        const { allowPrivate, passkeys } = running.settings()
         const networkKeyFile = networkKeyPath(config.dataDir, config.networkKeyFile)
         const urls = announceUrls(hosts[0]!, ports.udp, allowPrivate)
-        localAgent = await startAgent(agent, urls, { ...config, ...ports, tickets, networkKeyFile })
+        localAgent = await startAgent(agent, urls, { ...config, ...ports, passkeys, networkKeyFile })
       }
     }
     return await exitIfReadsHang(await untilEnd(running, localAgent, config, signals, log))

@@ -118,10 +118,10 @@ const TROUBLES: Record<string, Trouble> = {
   },
   'refused address': {
     hosts: 1,
-    options: () => ['--allow-private', 'off'],
+    options: () => ['--allow-private-ips', 'off'],
     begin: ({ at }) => hears(at(), 'refused'),
     async end({ replicas, at }) {
-      await replicas.control(at(), 'ChangeSettings', { allowPrivate: 'ALLOW_PRIVATE_ON' })
+      await replicas.control(at(), 'ChangeSettings', { allowPrivateIps: 'ALLOW_PRIVATE_IPS_ON' })
       await hears(at(), 'stored')
     },
   },

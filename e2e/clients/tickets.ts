@@ -28,24 +28,24 @@ const WATCHER = 'watcher'
 /** They send URL data; UDP announces of the others have no place for a ticket. */
 const BEP_41 = ['qbittorrent', 'libtorrent']
 
-const NAMES = ['tickets, clients', 'tickets, revoked'] as const
+const NAMES = ['passkeys, clients', 'passkeys, revoked'] as const
 type Outcome = { readonly name: string; readonly failure: string | undefined }
 
-export const wantsTickets = (only: string | undefined): boolean =>
+export const wantsPasskeys = (only: string | undefined): boolean =>
   NAMES.some((name) => name.includes(only ?? ''))
-export const ticketHosts = (clients: number): number => REPLICAS + 2 * clients
+export const passkeyHosts = (clients: number): number => REPLICAS + 2 * clients
 
-export type TicketOptions = {
+export type PasskeyOptions = {
   readonly clients: readonly Client[]
   readonly hosts: readonly Host[]
   readonly folder: string
   readonly say: (line: string) => void
 }
 
-export async function playTickets(options: TicketOptions): Promise<Outcome[]> {
+export async function playPasskeys(options: PasskeyOptions): Promise<Outcome[]> {
   const { hosts, folder, say } = options
   mkdirSync(folder)
-  const replicas = new Replicas(folder, hosts.slice(0, REPLICAS), false, ['--tickets', 'required'])
+  const replicas = new Replicas(folder, hosts.slice(0, REPLICAS), false, ['--passkeys', 'required'])
   const world = new World(options, replicas)
   const outcomes: Outcome[] = []
   try {
@@ -62,7 +62,7 @@ export async function playTickets(options: TicketOptions): Promise<Outcome[]> {
       outcomes.push({ name, failure })
     }
   } catch (error) {
-    outcomes.push({ name: 'tickets, begin', failure: (error as Error).message })
+    outcomes.push({ name: 'passkeys, begin', failure: (error as Error).message })
   } finally {
     await world.crew.end()
     await replicas.end()
@@ -81,28 +81,28 @@ type Swarm = {
 }
 
 class World {
-  private readonly options: TicketOptions
+  private readonly options: PasskeyOptions
   private readonly replicas: Replicas
   readonly crew = new Crew()
-  private readonly tickets = new Map<string, string>()
+  private readonly passkeys = new Map<string, string>()
 
-  constructor(options: TicketOptions, replicas: Replicas) {
+  constructor(options: PasskeyOptions, replicas: Replicas) {
     this.options = options
     this.replicas = replicas
   }
 
   /** The text of somebody's ticket. */
-  private async ticketOf(name: string): Promise<string> {
-    const known = this.tickets.get(name)
+  private async passkeyOf(name: string): Promise<string> {
+    const known = this.passkeys.get(name)
     if (known !== undefined) return known
     const leader = await until('a leader', BIRTH_MS, () => this.replicas.leader())
-    const { text } = await this.replicas.control<{ text: string }>(leader, 'AddTicket', { name })
+    const { text } = await this.replicas.control<{ text: string }>(leader, 'AddPasskey', { name })
     // The replica that the clients ask may hear of it a moment after the leader.
     const url = `http://${this.address}:${HTTP_PORT}/t/${text}/scrape?info_hash=${'x'.repeat(20)}`
-    await until(`${name}'s ticket is known`, REVOKED_MS, async () =>
+    await until(`${name}'s passkey is known`, REVOKED_MS, async () =>
       (await (await fetch(url)).text()).includes('failure') ? undefined : true,
     )
-    this.tickets.set(name, text)
+    this.passkeys.set(name, text)
     return text
   }
 
@@ -120,7 +120,7 @@ class World {
     // One after the other: the tracker counts refusals, and not whose.
     for (const swarm of swarms) await this.refused(swarm)
     const told = await Promise.all(swarms.map((swarm) => this.served(swarm)))
-    return `refused without a ticket, served with one: ${told.join(', ')}`
+    return `refused without a passkey, served with one: ${told.join(', ')}`
   }
 
   private torrent({ number, content }: Swarm, name: string, url: string): string {
@@ -134,27 +134,27 @@ class World {
     const before = await this.refusals()
     const torrent = this.torrent(swarm, 'without', `${this.urlOf(seeder)}/announce`)
     const program = this.crew.start(seeder, places[0], torrent, from, true)
-    await this.until(`${seeder.name} is refused without a ticket`, program, async () =>
+    await this.until(`${seeder.name} is refused without a passkey`, program, async () =>
       (await this.refusals()) > before ? true : undefined,
     )
     const peers = await this.peers(content)
     await program.stop()
-    if (peers !== 0) throw new Error(`${seeder.name} is in the swarm without a ticket`)
+    if (peers !== 0) throw new Error(`${seeder.name} is in the swarm without a passkey`)
   }
 
   private async served(swarm: Swarm): Promise<string> {
     const { seeder, leecher, places, from, content } = swarm
-    const own = await this.ticketOf(seeder.name)
+    const own = await this.passkeyOf(seeder.name)
     const byUdp = BEP_41.includes(seeder.name)
     const url = byUdp ? `/announce?t=${own}` : `/t/${own}/announce`
     const first = this.torrent(swarm, 'seeder', `${this.urlOf(seeder)}${url}`)
     const program = this.crew.start(seeder, places[0], first, from, true)
-    await this.until(`${seeder.name} seeds with its ticket`, program, async () =>
+    await this.until(`${seeder.name} seeds with its passkey`, program, async () =>
       (await this.peers(content)) === 1 ? true : undefined,
     )
     const to = join(this.options.folder, `to-${leecher.name}`)
     mkdirSync(to)
-    const theirs = `http://${this.address}:${HTTP_PORT}/t/${await this.ticketOf(leecher.name)}/announce`
+    const theirs = `http://${this.address}:${HTTP_PORT}/t/${await this.passkeyOf(leecher.name)}/announce`
     const second = this.crew.start(leecher, places[1], this.torrent(swarm, 'leecher', theirs), to, false)
     await this.until(`${leecher.name} downloads from ${seeder.name}`, second, () =>
       isThere(join(to, content.name), content),
@@ -180,13 +180,13 @@ class World {
   /** Announces and scrapes that the first replica has refused for want of a ticket. */
   private async refusals(): Promise<number> {
     const answer = await fetch(`http://${this.address}:${HTTP_PORT}/stats`)
-    const { udp, http } = (await answer.json()) as Record<'udp' | 'http', { refusedTicket: number }>
-    return udp.refusedTicket + http.refusedTicket
+    const { udp, http } = (await answer.json()) as Record<'udp' | 'http', { refusedPasskey: number }>
+    return udp.refusedPasskey + http.refusedPasskey
   }
 
   /** Of a swarm, as somebody with a ticket sees it. */
   private async peers({ infoHash }: Content): Promise<number> {
-    const path = `/t/${await this.ticketOf(WATCHER)}/scrape?info_hash=${percentEncode(infoHash)}`
+    const path = `/t/${await this.passkeyOf(WATCHER)}/scrape?info_hash=${percentEncode(infoHash)}`
     const answer = await fetch(`http://${this.address}:${HTTP_PORT}${path}`)
     const reply = strictScrapeReply(new Uint8Array(await answer.arrayBuffer()))
     if (reply.kind !== 'scrape') throw new Error(`the watcher's scrape: ${JSON.stringify(reply)}`)
@@ -196,24 +196,24 @@ class World {
 
   /** Somebody else has got hold of a ticket: how long may it be used once it is revoked? */
   async revoked(): Promise<string> {
-    const ticket = await this.ticketOf('leaked')
+    const passkey = await this.passkeyOf('leaked')
     const ask = async ({ seat }: Replica): Promise<string> => {
-      const url = `http://${seat.address}:${HTTP_PORT}/t/${ticket}${announcePath('leaked-leaked-leaked', 'numwant=0')}`
+      const url = `http://${seat.address}:${HTTP_PORT}/t/${passkey}${announcePath('leaked-leaked-leaked', 'numwant=0')}`
       const reply = strictAnnounceReply(new Uint8Array(await (await fetch(url)).arrayBuffer()))
       return reply.kind === 'failure' ? reply.reason : ''
     }
     for (const replica of this.replicas.all)
-      await until(`${replica.name} takes the ticket`, REVOKED_MS, async () =>
+      await until(`${replica.name} takes the passkey`, REVOKED_MS, async () =>
         (await ask(replica)) === '' ? true : undefined,
       )
     const leader = await until('a leader', BIRTH_MS, () => this.replicas.leader())
     const begun = performance.now()
-    const committed = this.replicas.control(leader, 'RevokeTicket', { name: 'leaked' })
+    const committed = this.replicas.control(leader, 'RevokePasskey', { name: 'leaked' })
     const took = await Promise.all(
       this.replicas.all.map(async (replica) => {
         while ((await ask(replica)) === '')
           if (performance.now() - begun > REVOKED_MS)
-            throw new Error(`${replica.name} takes a revoked ticket`)
+            throw new Error(`${replica.name} takes a revoked passkey`)
         return `${replica.name} ${(performance.now() - begun).toFixed(0)} ms`
       }),
     )

@@ -438,7 +438,7 @@ describe('by Helm', () => {
       assert.match(own, new RegExp(`get service ${name} `))
     assert.match(await notes(...set({ 'cluster.create': false })), /does not create a TrackerCluster/)
     const closed = await notes(...set({ 'cluster.tls.mode': 'required', 'cluster.passkeys': 'required' }))
-    assert.match(closed, /https:\/\/ADDRESS:8168[\s\S]*ctl tickets add/)
+    assert.match(closed, /https:\/\/ADDRESS:8168[\s\S]*ctl passkeys add/)
     assert.match(await notes(...set({ 'cluster.multicast.enabled': true })), /skep discover/)
     const xdp = set({ 'cluster.hostNetwork': true, 'cluster.xdp.interface': 'eth0' })
     assert.match(await notes(...xdp), /interface eth0 bypass the node's firewall/)

@@ -39,7 +39,7 @@ export async function playCluster(_: Served, folder: string): Promise<Step[]> {
     })
     await step('a watcher goes on at the next replica when its own is killed', async () => {
       first.kill()
-      while ((await next()).change !== 'anew');
+      while ((await next()).change !== 'reset');
       const { name } = await next()
       must(name === 'of three', `it sees ${name}`)
     })

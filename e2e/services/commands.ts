@@ -56,7 +56,7 @@ const watches: Play = async (served) => {
   const where = whereOf(served)
   const watcher = skep('swarms', 'list', '--watch', '--json', '--filter', HASHES[1]!, ...where)
   const next = async () => JSON.parse((await watcher.lines.next()).value ?? 'null')
-  must((await next())?.change === 'anew', 'no beginning')
+  must((await next())?.change === 'reset', 'no beginning')
   must((await next())?.seeders === 1, 'no swarm')
   await skep('publish', TORRENT, ...where, '--port', '4101').ended
   const changed = await next()

@@ -73,10 +73,10 @@ def watches():
     request = pb.WatchSwarmsRequest(info_hashes=[HASH], peers=True, period_ms=100)
     stream = tracker.WatchSwarms(request, metadata=READING)
     first = next(stream)
-    same((first.anew, first.swarms[0].seeders, len(first.peers[0].peers)), (True, 2, 2))
+    same((first.reset, first.swarms[0].seeders, len(first.peers[0].peers)), (True, 2, 2))
     tracker.Announce(pb.AnnounceRequest(info_hash=HASH, peer_id=bytes([2] * 20), port=9002, event=pb.AnnounceRequest.stopped))
     second = next(stream)
-    same((second.anew, second.swarms[0].seeders, len(second.peers[0].peers)), (False, 1, 1))
+    same((second.reset, second.swarms[0].seeders, len(second.peers[0].peers)), (False, 1, 1))
     stream.cancel()
 
 

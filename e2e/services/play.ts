@@ -135,14 +135,14 @@ const watches: Play = async ({ client, reader, number }) => {
   const stream = reader.watchSwarms(request, { signal: end.signal, timeoutMs: 0 })[Symbol.asyncIterator]()
   const next = async (): Promise<WatchSwarmsResponse> => (await stream.next()).value
   const first = await next()
-  same([first.anew, first.swarms.length, first.swarms[0]?.leechers], [true, 1, 0])
+  same([first.reset, first.swarms.length, first.swarms[0]?.leechers], [true, 1, 0])
   same(
     first.peers[0]?.peers.map(({ address, port, seeder }) => [address, port, seeder]),
     [['127.0.0.1', 1000 + number, true]],
   )
   await client.announce({ infoHash, peerId: bytes(3), port: 3000 + number, leftBytes: 9n, event: 1 })
   const second = await next()
-  same([second.anew, second.swarms[0]?.leechers, second.peers[0]?.peers.length], [false, 1, 2])
+  same([second.reset, second.swarms[0]?.leechers, second.peers[0]?.peers.length], [false, 1, 2])
   end.abort()
   await stream.next().catch(() => {})
 }

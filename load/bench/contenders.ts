@@ -84,7 +84,7 @@ const skepOf = (name: string, root: string, node: string): Contender => ({
       ...['--http-port', String(httpPort), '--control-port', '0', '--replica-port', '0'],
       ...['--data-dir', join(dataDir, 'data'), '--udp-workers', String(options.workers)],
       ...['--peer-details', options.peerDetails ? 'on' : 'off', '--memory', options.memory],
-      ...['--log-level', 'warn', '--allow-private', 'auto'],
+      ...['--log-level', 'warn', '--allow-private-ips', 'auto'],
       ...(options.defended === true || !defends(root) ? [] : ['--flood-threshold', '0']),
     ]),
 })

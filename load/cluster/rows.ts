@@ -203,14 +203,14 @@ export type BytesRow = {
   readonly linkBytes: number
 }
 
-type Marks = { log: number; link: number; joins: number; touches: number }
+type Marks = { log: number; link: number; joins: number; refreshes: number }
 
 async function marks(leader: Member): Promise<Marks> {
   const stats = await statsOf(leader)
   const sent = await metricOf(leader, 'skep_link_bytes_total', 'direction="sent"')
   const received = await metricOf(leader, 'skep_link_bytes_total', 'direction="received"')
-  const { joins = 0, touches = 0 } = stats?.events ?? {}
-  return { log: stats?.log.bytes ?? Number.NaN, link: sent + received, joins, touches }
+  const { joins = 0, refreshes = 0 } = stats?.events ?? {}
+  return { log: stats?.log.bytes ?? Number.NaN, link: sent + received, joins, refreshes }
 }
 
 /** Bytes that a change and a refresh add to the log and to each link of the leader. */
@@ -228,8 +228,8 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
     for (const [name, some, work, what] of [
       ['a change, asked of the leader', its, paced(1000), 'joins'],
       ['a change, asked of each', loads, paced(1000), 'joins'],
-      ['a refresh, asked of the leader', its, paced(0), 'touches'],
-      ['a refresh, asked of each', loads, paced(0), 'touches'],
+      ['a refresh, asked of the leader', its, paced(0), 'refreshes'],
+      ['a refresh, asked of each', loads, paced(0), 'refreshes'],
     ] as const) {
       await measureCluster(cluster, some, work, { warmMs: 0, ms: 1000 })
       await drain(some, work, SETTLE_MS)

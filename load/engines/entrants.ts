@@ -27,7 +27,7 @@ const FLAGS = {
   '--proxied-udp-port': '0',
   '--udp-workers': '1',
   '--peer-details': 'off',
-  '--allow-private': 'on',
+  '--allow-private-ips': 'on',
   '--flood-threshold': '0',
 }
 

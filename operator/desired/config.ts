@@ -3,6 +3,7 @@
 // new cluster, permission to bootstrap. Cluster-wide settings are only initial values here: after bootstrap
 // they live in the Raft log.
 
+import { ALIASES, type Aliases, deprecatedName } from '@skep/cli/aliases.ts'
 import type { ResolvedSpec } from '../model/defaults.ts'
 import { owned } from '../model/labels.ts'
 import {
@@ -83,8 +84,23 @@ export const hasHealthPort = ({ image }: ResolvedSpec): boolean => !/^v?0\.1\.0(
  * who set it to `never` roll back.
  */
 const userOptions = (s: ResolvedSpec): ResolvedSpec['options'] => {
-  const { 'raise-level-after': _, ...others } = s.options
-  return hasHealthPort(s) ? s.options : others
+  const options = withDeprecatedNames(s.options)
+  const { 'raise-level-after': _, ...others } = options
+  return hasHealthPort(s) ? options : others
+}
+
+/**
+ * Gives renamed options their deprecated names, which every release accepts. All pods share one ConfigMap, so
+ * during an upgrade or rollback an older image may read the file that was written for a newer one.
+ */
+const withDeprecatedNames = (options: ResolvedSpec['options']): ResolvedSpec['options'] => {
+  const { options: names, values }: Aliases = ALIASES.tracker
+  return Object.fromEntries(
+    Object.entries(options).map(([name, value]) => [
+      deprecatedName(names, name),
+      typeof value === 'string' ? deprecatedName(values?.[name], value) : value,
+    ]),
+  )
 }
 
 const startOptions = (s: ResolvedSpec): Record<string, unknown> => ({
@@ -106,7 +122,8 @@ const startOptions = (s: ResolvedSpec): Record<string, unknown> => ({
   'data-dir': DATA_FOLDER,
   'network-key-file': `${KEY_FOLDER}/network.key`,
   memory: s.memory,
-  'allow-private': s.allowPrivate,
+  // These two use their deprecated names, like the user's options. The default is omitted to avoid a warning.
+  ...(s.allowPrivate === 'auto' ? {} : { 'allow-private': s.allowPrivate }),
   // The passkey mode applies at bootstrap and is then stored in the log. It is omitted when off because older
   // versions reject the option.
   ...(s.passkeys === undefined || s.passkeys === 'off' ? {} : { tickets: s.passkeys }),

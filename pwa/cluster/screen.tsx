@@ -97,7 +97,7 @@ function One({ one }: { one: Instance }) {
         <span class="role">{w.roles[role]}</span>
       </h2>
       <dl>
-        <Fact name={w.answers} value={status && w.perSecond(number(status.load?.answersPerSecond ?? 0))} />
+        <Fact name={w.answers} value={status && w.perSecond(number(status.load?.responsesPerSecond ?? 0))} />
         <Fact
           name={w.keepalive}
           value={heardSeconds === null ? null : w.ago(`${number(heardSeconds, 1)} s`)}

@@ -93,6 +93,7 @@ function useSwarm(infoHash: string, from: number) {
       const hash = btoa(
         String.fromCharCode(...(infoHash.match(/../g) ?? []).map((two) => Number.parseInt(two, 16))),
       )
+      // `peersMost` is the deprecated name of `maxPeers`. During an upgrade, older replicas accept only that.
       const asked = { infoHashes: [hash], peers: true, peersFrom: from, peersMost: PAGE }
       let now: Seen = { swarm: null, peers: [], all: 0 }
       try {

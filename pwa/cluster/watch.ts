@@ -2,7 +2,7 @@
 // replica that was asked first: any that answers knows the others.
 
 import { batch, signal } from '@preact/signals'
-import { type Instance, instancesOf, type Status } from '../model/cluster.ts'
+import { type Instance, instancesOf, type Status, upgraded } from '../model/cluster.ts'
 import { type ClusterEvent, reignsOf } from '../model/elections.ts'
 import { type Sample, withSample } from '../model/history.ts'
 import { NOTHING_SEEN, watched } from '../model/promises.ts'
@@ -41,7 +41,7 @@ export function watch(): () => void {
 
 async function ask(): Promise<void> {
   try {
-    const first = await call<Status>('Status')
+    const first = upgraded(await call<Status>('Status'))
     const own = first.name ?? ''
     const known = [
       ...(first.raft?.members ?? []),
@@ -55,7 +55,7 @@ async function ask(): Promise<void> {
         // Whom the others do not reach may answer us all the same, but nobody waits long where it did not.
         const answers = instances.value.some((one) => one.name === name && one.status !== null)
         const patienceMs = answers || connection === 'connected' ? PATIENCE_MS : LOST_PATIENCE_MS
-        return [name, await call<Status>('Status', {}, name, patienceMs).catch(() => null)] as const
+        return [name, await call<Status>('Status', {}, name, patienceMs).then(upgraded, () => null)] as const
       }),
     )
     const all = new Map([[own, first] as const, ...told])

@@ -24,12 +24,23 @@ export type Status = {
   }
   readonly disk?: { readonly logBytes?: string; readonly freeBytes?: string; readonly full?: boolean }
   readonly load?: {
-    readonly answersPerSecond?: number
+    readonly responsesPerSecond?: number
     readonly announces?: string
-    readonly answeredBatches?: string
-    readonly answeredSeconds?: number
+    readonly committedBatches?: string
+    readonly commitWaitSeconds?: number
   }
   readonly table?: { readonly torrents?: string; readonly peers?: string }
+}
+
+/** Returns a status with the current field names. Replicas of 0.4.0 and earlier use other ones in `load`. */
+export function upgraded(status: Status): Status {
+  const { answersPerSecond, answeredBatches, answeredSeconds } = (status.load ?? {}) as Record<string, never>
+  const old = {
+    responsesPerSecond: answersPerSecond,
+    committedBatches: answeredBatches,
+    commitWaitSeconds: answeredSeconds,
+  }
+  return status.load === undefined ? status : ({ ...status, load: { ...old, ...status.load } } as Status)
 }
 
 type Member = {

@@ -30,8 +30,8 @@ const statusOf = (name: string, said: Said): Status => ({
   table: { torrents: '1', peers: String(said.peers ?? 3) },
   load: {
     announces: String(said.announces ?? 0),
-    answeredBatches: String(said.waited?.[0] ?? 0),
-    answeredSeconds: said.waited?.[1] ?? 0,
+    committedBatches: String(said.waited?.[0] ?? 0),
+    commitWaitSeconds: said.waited?.[1] ?? 0,
   },
 })
 

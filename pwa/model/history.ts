@@ -35,8 +35,8 @@ function pointOf(was: Instance | undefined, { status, role, lag }: Instance, sec
   if (now === undefined || before === undefined || !goesOn)
     return { announces: null, answerMs: null, lag: behind }
   const announces = Number(now.announces ?? 0) - Number(before.announces ?? 0)
-  const batches = Number(now.answeredBatches ?? 0) - Number(before.answeredBatches ?? 0)
-  const waited = (now.answeredSeconds ?? 0) - (before.answeredSeconds ?? 0)
+  const batches = Number(now.committedBatches ?? 0) - Number(before.committedBatches ?? 0)
+  const waited = (now.commitWaitSeconds ?? 0) - (before.commitWaitSeconds ?? 0)
   return {
     announces: announces < 0 ? null : announces / seconds,
     answerMs: batches > 0 && waited >= 0 ? (waited / batches) * 1000 : null,

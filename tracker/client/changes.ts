@@ -9,13 +9,13 @@ import { hex, peerJson, swarmJson } from './swarm.ts'
 import type { SwarmWatchEvent } from './watch.ts'
 
 /**
- * Splits a message into change objects. `anew`: discard all earlier state; a full listing follows. `gone`: a
+ * Splits a message into change objects. `reset`: discard all earlier state; a full listing follows. `gone`: a
  * swarm was removed. `swarm`: a swarm was added or changed. `peers`: a swarm's current peers, up to the
  * tracker's limit.
  */
-export function changesOf({ anew, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): object[] {
+export function changesOf({ reset, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): object[] {
   return [
-    ...(anew ? [{ change: 'anew' }] : []),
+    ...(reset ? [{ change: 'reset' }] : []),
     ...gone.map((infoHash) => ({ change: 'gone', infoHash: hex(infoHash) })),
     ...swarms.map((swarm) => ({ change: 'swarm', ...swarmJson(swarm) })),
     ...peers.map((of) => ({

@@ -26,7 +26,7 @@ export const addConnectionFlags = (command: Command): Command =>
   addConfigFlags(command, ['dataDir', 'networkKeyFile'])
     .option(
       '--http <host:port,...>',
-      "HTTP port of the tracker, or of several replicas: the next is asked where one does not answer. Default: this machine's.",
+      'HTTP address of the tracker, or of several replicas to try in order. Default: the tracker on this machine.',
     )
     .option(...TOKEN_FILE)
     .option(...CA_OPTION)

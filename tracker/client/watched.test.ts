@@ -18,7 +18,7 @@ const message = (init: MessageInitShape<typeof WatchSwarmsResponseSchema>) =>
 test('messages accumulate into the state, which is complete only when `more` is false', () => {
   const watched = new Watched()
   const seen = () => watched.top('seeders', false, 10).map(({ infoHash, seeders }) => [infoHash[0], seeders])
-  assert.equal(watched.take(message({ anew: true, more: true, swarms: [swarm(1, 1)] })), false)
+  assert.equal(watched.take(message({ reset: true, more: true, swarms: [swarm(1, 1)] })), false)
   assert.equal(watched.take(message({ swarms: [swarm(2, 5)], peers: [{ infoHash: hash(2) }] })), true)
   assert.deepEqual(seen(), [
     [2, 5],
@@ -26,7 +26,7 @@ test('messages accumulate into the state, which is complete only when `more` is 
   ])
   watched.take(message({ swarms: [swarm(1, 9)], gone: [hash(1), hash(2)] }))
   assert.deepEqual([seen(), watched.peers.size], [[[1, 9]], 0])
-  watched.take(message({ anew: true, swarms: [swarm(3, 0)] }))
+  watched.take(message({ reset: true, swarms: [swarm(3, 0)] }))
   assert.deepEqual(seen(), [[3, 0]])
 })
 
@@ -50,11 +50,11 @@ test('sorting matches the tracker, with unpublished swarms last by name and age'
 test('each change becomes a separate JSON object', () => {
   const peer = { peerId: hash(7), address: '', port: 0, leftBytes: 3n }
   const init = message({
-    ...{ anew: true, swarms: [swarm(1, 1, 'a\nb')], gone: [hash(2)] },
+    ...{ reset: true, swarms: [swarm(1, 1, 'a\nb')], gone: [hash(2)] },
     peers: [{ infoHash: hash(1), peers: [peer], moreCount: 4 }],
   })
-  const [anew, gone, one, peers] = changesOf(init) as Record<string, unknown>[]
-  assert.deepEqual([anew, gone], [{ change: 'anew' }, { change: 'gone', infoHash: '02'.repeat(20) }])
+  const [reset, gone, one, peers] = changesOf(init) as Record<string, unknown>[]
+  assert.deepEqual([reset, gone], [{ change: 'reset' }, { change: 'gone', infoHash: '02'.repeat(20) }])
   assert.deepEqual([one!.change, one!.name, one!.seeders], ['swarm', 'a\nb', 1])
   assert.deepEqual([peers!.moreCount, (peers!.peers as { address: null }[])[0]!.address], [4, null])
 })

@@ -14,8 +14,8 @@ export class Watched {
   readonly peers = new Map<string, SwarmPeers>()
 
   /** Applies a message. Returns true if the state is now complete, and false if a continuation follows. */
-  take({ anew, more, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): boolean {
-    if (anew) this.clear()
+  take({ reset, more, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): boolean {
+    if (reset) this.clear()
     // Apply removals first, because the same message may add a removed swarm again.
     for (const infoHash of gone) {
       this.swarms.delete(hex(infoHash))

@@ -16,7 +16,7 @@ function tableError(config: TrackerConfig): string | null {
     return `--numwant-default (${config.numwantDefault}) is above --numwant-max (${config.numwantMax})`
   for (const key of ['saveEveryMs', 'saveKeep', 'saveDropAfterMs'] as const)
     if (config.saveTo === null && config[key] !== OPTIONS[key].default)
-      return `--${OPTIONS[key].flag} needs --save-to FOLDER: nothing is saved without it`
+      return `--${OPTIONS[key].flag} needs --backup-dir FOLDER: nothing is saved without it`
   return null
 }
 
@@ -48,7 +48,7 @@ function engineError({ udpEngine, udpInterface, udpPort, udpAnswerBytes }: Track
   if (udpEngine !== 'xdp') return udpInterface === null ? null : '--udp-interface is for --udp-engine xdp'
   if (udpInterface === null) return '--udp-engine xdp needs --udp-interface NAME, such as eth0'
   if (udpAnswerBytes > MAX_UNFRAGMENTED_BYTES)
-    return `--udp-engine xdp sends whole datagrams only: --udp-answer-bytes is at most ${MAX_UNFRAGMENTED_BYTES} with it`
+    return `--udp-engine xdp sends whole datagrams only: --udp-max-response-size is at most ${MAX_UNFRAGMENTED_BYTES} with it`
   return udpPort === 0 ? '--udp-engine xdp needs a --udp-port that is not 0' : null
 }
 

@@ -11,28 +11,40 @@ export function configurationDocument(): string {
   const lines = [
     '# Configuration',
     '',
-    'Every option of `skep tracker` and `skep start`. This page is made from the table in `tracker/config/options.ts`',
-    '(`npm run docs`); a test fails when they differ.',
+    'This page lists every option of `skep tracker` and `skep start`. `--help` shows the common options, and',
+    '`--help-all` shows all of them. `npm run docs` generates the page from `tracker/config/options.ts`.',
     '',
-    'The same option can be given in four places; the first of these that names it wins:',
+    'An option can be set in four places, in order of precedence:',
     '',
     '1. a flag: `--udp-port 6970`',
-    '2. a variable: `SKEP_UDP_PORT=6970`',
-    '3. a YAML or JSON file, named by `--config FILE` or `SKEP_CONFIG`: `udp-port: 6970`',
+    '2. an environment variable: `SKEP_UDP_PORT=6970`',
+    '3. a YAML or JSON file, given by `--config FILE` or `SKEP_CONFIG`: `udp-port: 6970`',
     '4. its default',
     '',
-    '`skep tracker --print-config` prints the values in force and where each came from, as a file that `--config`',
-    'takes. Unknown flags, `SKEP_*` variables and keys are refused with the nearest name, and exit code 64; variables',
-    'that Kubernetes sets for Services (`SKEP_UDP_PORT=udp://10.0.0.1:6969`) are told apart and left alone.',
+    '`skep tracker --print-config` prints the effective values and their sources as a valid `--config` file. An unknown',
+    'flag, `SKEP_*` variable or key causes exit code 64 and a suggestion. Variables that Kubernetes sets for Services',
+    '(`SKEP_UDP_PORT=udp://10.0.0.1:6969`) are ignored.',
     '',
-    'Sizes: `64KiB`, `512MiB`, `2GiB`, also `512Mi` and `100MB`. Durations: `100ms`, `30s`, `5m`, `1h30m`. Lists:',
-    'commas in a flag or variable, or the flag several times; a list in a file. Switches: `on` and `off`; a bare',
-    '`--full-scrape` means on, `--no-full-scrape` off.',
+    'Sizes are written as `64KiB`, `2GiB`, `512Mi` or `100MB`, and durations as `100ms`, `30s`, `5m` or `1h30m`. For a',
+    'list, separate the items with commas, repeat the flag, or use a list in the file. Switches take `on` or `off`;',
+    '`--full-scrape` alone means on, and `--no-full-scrape` means off.',
     '',
-    '"The swarm table" are settings of the cluster: the options only seed them at its birth, and what the log says wins',
-    'from then on. `skep ctl settings` changes those that are not fixed at birth.',
+    'The options under "Cluster settings" give initial values at bootstrap. After that, the replicated values apply. Use',
+    '`skep ctl settings` to change those that are not fixed at bootstrap.',
   ]
-  return `${[...lines, ...manualTables(TABLE)].join('\n')}\n`
+  const deprecated = [
+    '',
+    '## Deprecated names',
+    '',
+    'These flags, and their variables and keys, cause a warning and will be removed in the next release.',
+    '',
+    '| deprecated | use |',
+    '| --- | --- |',
+    ...Object.entries(TABLE.aliases?.options ?? {}).map(
+      ([old, current]) => `| \`--${old}\` | \`--${current}\` |`,
+    ),
+  ]
+  return `${[...lines, ...manualTables(TABLE), ...deprecated].join('\n')}\n`
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url))

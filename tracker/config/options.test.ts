@@ -71,7 +71,7 @@ test('precedence is flag, then environment variable, then file, then default', (
 test('config files may be YAML or JSON, with strings, numbers, lists and booleans', () => {
   const { memoryBytes, hosts, fullScrape, allowPrivate, parkForMs, denyList } = config({
     file: file(
-      'memory: 1GiB\nhost: ["::1", 127.0.0.1]\nfull-scrape: on\nallow-private: on\npark-for: 2s\ndeny-list:\n',
+      'memory: 1GiB\nhost: ["::1", 127.0.0.1]\nfull-scrape: on\nallow-private-ips: on\nrequest-timeout: 2s\ndeny-list:\n',
     ),
   })
   assert.deepEqual(
@@ -79,7 +79,7 @@ test('config files may be YAML or JSON, with strings, numbers, lists and boolean
     [1024 ** 3, ['::1', '127.0.0.1'], true, 'on', 2000, null],
   )
   const json = config({
-    file: file('{"udp-port": 7000, "full-scrape": true, "allow-private": false, "memory": 33554432}'),
+    file: file('{"udp-port": 7000, "full-scrape": true, "allow-private-ips": false, "memory": 33554432}'),
   })
   assert.deepEqual(
     [json.udpPort, json.fullScrape, json.allowPrivate, json.memoryBytes],
@@ -139,14 +139,14 @@ test('values at the limits are accepted and values beyond them are rejected', ()
     ['purge-on-stop', ['on', 'no', 'true'], ['maybe', '']],
     ['memory', ['16MiB', '1TiB', '16777216'], ['15MiB', '1025GiB', '512XB', '1e9']],
     ['interval', ['10s', '1d', '90m'], ['9s', '2d', '10500ms', '1800']],
-    ['target-answers', ['1'], ['0']],
+    ['target-response-rate', ['1'], ['0']],
     ['numwant-default', ['0', '200'], ['1001']],
     ['numwant-max', ['50', '1000'], ['0', '1001']],
     ['udp-workers', ['1', '64'], ['0', '65']],
-    ['udp-answer-bytes', ['512', '1472B'], ['511', '1473']],
+    ['udp-max-response-size', ['512', '1472B'], ['511', '1473']],
     ['udp-receive-buffer', ['64KiB', '1GiB'], ['63KiB', '2GiB']],
-    ['id-grace', ['0', '1h'], ['61m']],
-    ['park-for', ['100ms', '1m'], ['99ms', '61s']],
+    ['connection-id-grace', ['0', '1h'], ['61m']],
+    ['request-timeout', ['100ms', '1m'], ['99ms', '61s']],
     ['interval-min', ['0', '1h'], ['2d']],
     [
       'trusted-proxies',
@@ -182,10 +182,10 @@ test('conflicting options are rejected', () => {
   assert.deepEqual(errorsOf({ environment: { SKEP_HTTP_PORT: '0', SKEP_CONTROL_PORT: '0' } }), [])
   assert.match(errorsOf({ environment: { SKEP_HEALTH_PORT: '8168' } })[0]!, /--http-port and --health-port/)
   assert.match(
-    errorsOf({ environment: { SKEP_SAVE_EVERY: '1h' } })[0]!,
-    /--save-every needs --save-to FOLDER/,
+    errorsOf({ environment: { SKEP_BACKUP_INTERVAL: '1h' } })[0]!,
+    /--backup-interval needs --backup-dir FOLDER/,
   )
-  assert.deepEqual(errorsOf({ environment: { SKEP_SAVE_EVERY: '1h', SKEP_SAVE_TO: '/backups' } }), [])
+  assert.deepEqual(errorsOf({ environment: { SKEP_BACKUP_INTERVAL: '1h', SKEP_BACKUP_DIR: '/backups' } }), [])
   // The default health port must not break a configuration that already used 8167.
   assert.deepEqual(errorsOf({ environment: { SKEP_HTTP_PORT: '8167' } }), [])
 })
@@ -212,7 +212,7 @@ test('the output of --print-config parses back to the same configuration', () =>
       SKEP_DENY_LIST: "/x: 'y' # z",
       SKEP_HOST: '::',
       SKEP_NAME: '007',
-      SKEP_ALLOW_PRIVATE: 'on',
+      SKEP_ALLOW_PRIVATE_IPS: 'on',
       SKEP_FULL_SCRAPE: 'yes',
     },
   }
@@ -222,7 +222,7 @@ test('the output of --print-config parses back to the same configuration', () =>
   assert.deepEqual(config({ file: file(text) }), first.config)
   for (const key of CONFIG_KEYS) assert.ok(text.includes(`\n${OPTIONS[key].flag}: `), key)
   assert.match(text, /This value: SKEP_DENY_LIST\./)
-  assert.match(text, /This value: --park-for\./)
+  assert.match(text, /This value: --request-timeout\./)
 })
 
 test('every default is valid and round-trips through its display form', () => {
@@ -269,7 +269,7 @@ test('shell completions list every option and are valid in each shell', () => {
     for (const key of CONFIG_KEYS)
       assert.ok(script.includes(`${mark}${OPTIONS[key].flag}`), `${shell} ${key}`)
   }
-  assert.match(completion('zsh'), /--park-for\[.*from 100ms to 1m; default 3\.5s\]/)
+  assert.match(completion('zsh'), /--request-timeout\[.*from 100ms to 1m; default 3\.5s\]/)
   for (const shell of ['bash', 'zsh', 'fish']) {
     const { status, stderr, error } = spawnSync(shell, ['-n'], { input: completion(shell), encoding: 'utf8' })
     if (error === undefined) assert.equal(status, 0, stderr)
@@ -298,7 +298,7 @@ test('multi-replica options are validated, and a single replica needs none of th
   const parsed = flags(three, '--name', 'r1', '--network-key-file', 'k', '--keepalive', '100ms')
   assert.deepEqual(parsed.initialMembers[1], { name: 'r1', address: '[fd00::1]:5560' })
   assert.deepEqual([parsed.parkForMs, replicaAddressOf(parsed)], [1700, '[fd00::1]:5560'])
-  assert.equal(flags('--park-for', '5s', '--keepalive', '100ms').parkForMs, 5000)
+  assert.equal(flags('--request-timeout', '5s', '--keepalive', '100ms').parkForMs, 5000)
   const certified = ['--replica-tls-cert', 'c', '--replica-tls-key', 'k', '--replica-tls-ca', 'a']
   const cases: [string[], RegExp][] = [
     [[three], /--initial-members needs --network-key-file: all replicas share one key/],
@@ -331,7 +331,7 @@ test('the AF_XDP engine requires an interface, a fixed port and unfragmented res
     [['--udp-engine', 'xdp'], /--udp-engine xdp needs --udp-interface NAME/],
     [['--udp-interface', 'eth0'], /--udp-interface is for --udp-engine xdp/],
     [[...xdp, '--udp-port', '0'], /needs a --udp-port that is not 0/],
-    [[...xdp, '--udp-answer-bytes', '1400'], /--udp-answer-bytes is at most 1232/],
+    [[...xdp, '--udp-max-response-size', '1400'], /--udp-max-response-size is at most 1232/],
   ]
   for (const [args, expected] of cases)
     assert.throws(

@@ -61,14 +61,15 @@ export const REPLICA_OPTIONS: Options<
     type: MEMBERS,
     default: [],
     sentence:
-      'The replicas that form a new cluster, this one included: the same on each. The cluster is born once all are there.',
+      'The replicas that form a new cluster, including this one. Use the same list on each. The cluster bootstraps once all are running.',
   },
   join: {
     flag: 'join',
     group: 'replicas',
     type: PLACES,
     default: [],
-    sentence: 'Replicas of a running cluster, which this one joins: it learns first, and votes when it can.',
+    sentence:
+      'Replicas of an existing cluster to join. This replica starts as a learner and is promoted when it has caught up.',
   },
   peersFile: {
     flag: 'peers-file',
@@ -76,8 +77,7 @@ export const REPLICA_OPTIONS: Options<
     type: OPTIONAL_FILE,
     default: null,
     sentence:
-      'Watched JSON file of addresses, ["host:port", ...], at which other replicas may be: they introduce this one to the rest. ' +
-      'As --join for one that is in no cluster; later it helps to find members that have moved.',
+      'JSON file with addresses of other replicas, as ["host:port", ...]. A new replica uses it like --join, and a member uses it to find replicas that have moved. Reloaded on change.',
   },
   replicaPort: {
     flag: 'replica-port',
@@ -85,22 +85,23 @@ export const REPLICA_OPTIONS: Options<
     type: PORT,
     default: 5560,
     sentence:
-      'TCP port for the other replicas; not opened without --initial-members, --join or --peers-file.',
+      'TCP port for traffic between replicas. Opened only with --initial-members, --join or --peers-file.',
   },
   replicaHost: {
     flag: 'replica-host',
     group: 'replicas',
     type: HOST,
     default: '0.0.0.0',
-    sentence: 'Address on which the other replicas are listened for; all they say is encrypted.',
+    sentence: 'Address to listen on for other replicas. All traffic between replicas is encrypted.',
   },
   replicaAddress: {
     flag: 'replica-address',
     group: 'replicas',
     type: OPTIONAL_PLACE,
     default: null,
-    defaultText: 'as --initial-members names it, or else --replica-host and --replica-port',
-    sentence: 'Where the other replicas reach this one; names are looked up at each connection.',
+    defaultText: 'its address in --initial-members, or else --replica-host and --replica-port',
+    sentence:
+      'Address that this replica advertises to the others. Host names are resolved for each connection.',
   },
   replicaTlsCert: {
     flag: 'replica-tls-cert',
@@ -108,21 +109,21 @@ export const REPLICA_OPTIONS: Options<
     type: OPTIONAL_FILE,
     default: null,
     sentence:
-      "Watched PEM file of this replica's certificate for the other replicas, which names it (--name): never the one that the public sees.",
+      'PEM file with the certificate for traffic between replicas. It must be issued for --name; do not use the public certificate. Reloaded on change.',
   },
   replicaTlsKey: {
     flag: 'replica-tls-key',
     group: 'replicas',
     type: OPTIONAL_FILE,
     default: null,
-    sentence: 'Watched PEM file of its private key.',
+    sentence: 'PEM file with the private key for --replica-tls-cert. Reloaded on change.',
   },
   replicaTlsCa: {
     flag: 'replica-tls-ca',
     group: 'replicas',
     type: OPTIONAL_FILE,
     default: null,
-    sentence: 'Watched PEM file of the authorities whose certificates open a connection between replicas.',
+    sentence: 'PEM file with the CAs that issue replica certificates. Reloaded on change.',
   },
   replicaTls: {
     flag: 'replica-tls',
@@ -130,8 +131,7 @@ export const REPLICA_OPTIONS: Options<
     type: choice('optional', 'required'),
     default: 'optional',
     sentence:
-      'optional: the network key opens --replica-port as before, and certificates --replica-tls-port; ' +
-      'required: certificates open both, and the network key neither.',
+      'Authentication between replicas: optional uses the network key on --replica-port and certificates on --replica-tls-port, and required uses certificates on both.',
   },
   replicaTlsPort: {
     flag: 'replica-tls-port',
@@ -139,51 +139,52 @@ export const REPLICA_OPTIONS: Options<
     type: PORT,
     default: 5561,
     sentence:
-      'TCP port that takes nothing but certificates from other replicas; not opened without --replica-tls-cert.',
+      'TCP port for replicas that authenticate with certificates. Opened only with --replica-tls-cert.',
   },
   learner: {
     flag: 'learner',
     group: 'replicas',
     type: SWITCH,
     default: false,
-    sentence: 'Join as a learner for good: it answers like the others, and never votes.',
+    sentence: 'Join as a permanent learner, which serves clients but never votes.',
   },
   maxVoters: {
     flag: 'max-voters',
     group: 'replicas',
     type: count('voters', 1, 9),
     default: 5,
-    sentence: 'Replicas that have joined become voters up to this many, by odd numbers; the others learn.',
+    sentence:
+      'Maximum number of voters. Learners are promoted automatically up to this limit, keeping the number of voters odd.',
   },
   raiseLevelAfterMs: {
-    flag: 'raise-level-after',
+    flag: 'raise-cluster-version-after',
     group: 'replicas',
     type: millisecondsOrNever(0, 30 * DAY_MS),
     default: 600_000,
     sentence:
-      'How long a replica runs before it agrees that the cluster works by the rules of a new version; once all have, ' +
-      'an older version cannot come back. never: an upgrade can be taken back as long as one replica says so.',
+      'How long an upgraded replica runs before it agrees to raise the cluster version. Once all replicas agree, a rollback is no longer possible. Set never on one replica to keep the rollback open.',
   },
   preferHighest: {
     flag: 'prefer-highest',
     group: 'replicas',
     type: SWITCH,
     default: true,
-    sentence: 'Leadership goes to the highest --id that has caught up; off leaves it where it is.',
+    sentence: 'Transfer leadership to the up-to-date voter with the highest --id.',
   },
   keepaliveMs: {
     flag: 'keepalive',
     group: 'replicas',
     type: milliseconds(50, 60_000),
     default: 1000,
-    sentence: 'Time between signs of life of the leader; the same on each replica.',
+    sentence: 'Raft heartbeat interval. Use the same value on all replicas.',
   },
   missed: {
     flag: 'missed',
     group: 'replicas',
-    type: count('keepalives', 2, 100),
+    type: count('heartbeats', 2, 100),
     default: 2,
-    sentence: 'Keepalives without which a leader is taken for dead and another one is elected.',
+    sentence:
+      'Number of missed heartbeats that start an election. The election timeout is --keepalive times this number.',
   },
   consistency: {
     flag: 'consistency',
@@ -191,14 +192,14 @@ export const REPLICA_OPTIONS: Options<
     type: choice('committed', 'relaxed'),
     default: 'committed',
     sentence:
-      'When a change is answered: once a majority has it on disk, or before (what was answered may then be lost).',
+      'When to respond to a change: committed waits until a majority has it on disk, and relaxed responds earlier, so acknowledged changes can be lost.',
   },
   allowFaults: {
     flag: 'allow-faults',
     group: 'replicas',
     type: SWITCH,
     default: false,
-    sentence: 'Let skep ctl fault cut, delay or thin out what this replica says to others: for trials only.',
+    sentence: 'Allow fault injection with skep ctl fault. For testing only.',
   },
   dataDir: {
     flag: 'data-dir',
@@ -206,24 +207,23 @@ export const REPLICA_OPTIONS: Options<
     type: FOLDER,
     default: './skep-data',
     sentence:
-      "The replica's folder: log, snapshots and network key. The replica makes it; one process at a time.",
+      'Directory for the Raft log, snapshots and network key. Created if missing. Only one process may use it.',
   },
   networkKeyFile: {
     flag: 'network-key-file',
     group: 'storage',
     type: OPTIONAL_FILE,
     default: null,
-    defaultText: 'network.key in the data folder, made with mode 0600',
+    defaultText: 'network.key in the data directory, created with mode 0600',
     sentence:
-      'File of the secret that all replicas share, from which the token of the control API is derived; ' +
-      'to be given with --initial-members, --join and --peers-file.',
+      'File with the secret that all replicas share, from which the control API token is derived. Required with --initial-members, --join or --peers-file.',
   },
   logStore: {
     flag: 'log-store',
     group: 'storage',
     type: choice('classic-level', 'lmdb'),
     default: 'classic-level',
-    sentence: 'Embedded store of the log.',
+    sentence: 'Storage engine for the Raft log.',
   },
   fsync: {
     flag: 'fsync',
@@ -231,7 +231,7 @@ export const REPLICA_OPTIONS: Options<
     type: choice('always', 'interval'),
     default: 'always',
     sentence:
-      'When the log reaches the disk: before each answer, or a few times a second (a crash may lose some).',
+      'When to flush the log to disk: always flushes before each response, and interval a few times per second, so a crash can lose changes.',
   },
   lingerMs: {
     flag: 'linger',
@@ -239,57 +239,57 @@ export const REPLICA_OPTIONS: Options<
     type: milliseconds(0, 1000),
     default: 2,
     sentence:
-      'How long changes gather at least before they are written together; up to four times as long where writing takes long.',
+      'Minimum time to collect changes into one log write. Grows up to fourfold when writes are slow.',
   },
   snapshotLogBytes: {
     flag: 'snapshot-log-size',
     group: 'storage',
     type: bytes(MIB, 64 * GIB),
     default: 64 * MIB,
-    sentence: 'Size of the log at which a snapshot is taken and the log cut.',
+    sentence: 'Log size at which a snapshot is taken and the log is compacted.',
   },
   purgeOnStop: {
     flag: 'purge-on-stop',
     group: 'storage',
     type: SWITCH,
     default: false,
-    sentence: 'At a clean stop leave the cluster, then delete the log and the snapshots.',
+    sentence: 'On a clean shutdown, leave the cluster and delete the log and snapshots.',
   },
   load: {
-    flag: 'load',
+    flag: 'restore-from',
     group: 'storage',
     type: OPTIONAL_FILE,
     default: null,
     sentence:
-      'A saved table with which a new cluster begins; where there is a cluster already it is left alone, with a word in the log.',
+      'Backup file to bootstrap a new cluster from. Ignored, with a log message, if the cluster already exists.',
   },
   saveTo: {
-    flag: 'save-to',
+    flag: 'backup-dir',
     group: 'storage',
     type: OPTIONAL_FOLDER,
     default: null,
-    sentence: 'Folder, which must be there, into which this replica saves the table again and again.',
+    sentence: 'Existing directory for periodic backups of the swarm table.',
   },
   saveEveryMs: {
-    flag: 'save-every',
+    flag: 'backup-interval',
     group: 'storage',
     type: milliseconds(10_000, 30 * DAY_MS),
     default: 600_000,
-    sentence: 'How often --save-to saves.',
+    sentence: 'Time between backups to --backup-dir.',
   },
   saveKeep: {
-    flag: 'save-keep',
+    flag: 'backup-keep',
     group: 'storage',
     type: count('files', 1, 10_000),
     default: 12,
-    sentence: 'Files of this replica that --save-to keeps: the newest ones.',
+    sentence: "Number of this replica's backups to keep.",
   },
   saveDropAfterMs: {
-    flag: 'save-drop-after',
+    flag: 'backup-max-age',
     group: 'storage',
     type: millisecondsOrNever(10_000, 3650 * DAY_MS),
     default: Number.POSITIVE_INFINITY,
     sentence:
-      'Age at which they go though there are fewer; the newest one stays. never: only their number counts.',
+      'Age at which backups are deleted, regardless of --backup-keep. The newest backup is always kept.',
   },
 }

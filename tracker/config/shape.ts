@@ -55,7 +55,7 @@ export type TrackerConfig = {
   readonly allowPrivate: 'auto' | 'on' | 'off'
   readonly publish: 'anyone' | 'token' | 'nobody'
   readonly lsd: boolean
-  readonly tickets: 'off' | 'optional' | 'required'
+  readonly passkeys: 'off' | 'optional' | 'required'
   readonly allowList: string | null
   readonly denyList: string | null
   readonly denyNetworks: string | null
@@ -73,7 +73,7 @@ export type TrackerConfig = {
   readonly trustedProxies: readonly string[]
   readonly fullScrape: boolean
   readonly maxHttpConnections: number
-  readonly relayAgents: 'nobody' | 'ticket' | 'anyone'
+  readonly relayAgents: 'nobody' | 'passkey' | 'anyone'
   readonly pushServices: readonly string[]
   readonly pushContact: string
   readonly tls: 'required' | 'optional' | 'off'

@@ -1,6 +1,7 @@
 // Connects the tracker's options (options.ts) and their cross-validation (faults.ts) to the generic
 // command-line parser.
 
+import { ALIASES } from '@skep/cli/aliases.ts'
 import type { Command } from '@skep/cli/command.ts'
 import * as flags from '@skep/cli/flags.ts'
 import type * as layers from '@skep/cli/layers.ts'
@@ -9,7 +10,7 @@ import { configError } from './faults.ts'
 import { GROUPS, OPTIONS } from './options.ts'
 import type { ConfigKey, TrackerConfig } from './shape.ts'
 
-/** Allowance for an election in the default `--park-for`, so that pending requests survive a failover. */
+/** Allowance for an election in the default `--request-timeout`, so that requests survive a failover. */
 const ELECTION_MS = 1500
 
 export const TABLE: OptionTable<TrackerConfig> = {
@@ -19,6 +20,25 @@ export const TABLE: OptionTable<TrackerConfig> = {
   otherVariables: ['SKEP_CONFIG', 'SKEP_TOKEN', 'SKEP_AGENT'],
   otherSections: ['agent'],
   programs: 'skep tracker and skep start',
+  common: [
+    'name',
+    'hosts',
+    'udpPort',
+    'httpPort',
+    'controlPort',
+    'initialMembers',
+    'join',
+    'dataDir',
+    'networkKeyFile',
+    'saveTo',
+    'memoryBytes',
+    'intervalSeconds',
+    'allowPrivate',
+    'passkeys',
+    'tlsCert',
+    'tlsKey',
+  ],
+  aliases: ALIASES.tracker,
   derive: (config, isDefault) =>
     isDefault('parkForMs') ? { ...config, parkForMs: parkForOf(config) } : config,
   fault: configError,

@@ -9,7 +9,7 @@ import { createConnectTransport, createGrpcTransport, createGrpcWebTransport } f
 import {
   AccessList,
   AccessOperation,
-  AllowPrivate,
+  AllowPrivateIps,
   Cluster,
   Cut,
   type Publishers,
@@ -220,11 +220,16 @@ test('one port serves Connect, gRPC-Web and gRPC', async (t) => {
 test('ChangeSettings changes only the given fields and enforces their limits', async (t) => {
   const { url } = await world(t)
   const ctl = client(url)
-  await ctl.changeSettings({ intervalSeconds: 900, allowPrivate: AllowPrivate.OFF })
+  await ctl.changeSettings({ intervalSeconds: 900, allowPrivateIps: AllowPrivateIps.OFF })
   const { settings } = await ctl.getSettings({})
   assert.deepEqual(
-    [settings?.intervalSeconds, settings?.intervalMaxSeconds, settings?.numwantMax, settings?.allowPrivate],
-    [900, 3600, 200, AllowPrivate.OFF],
+    [
+      settings?.intervalSeconds,
+      settings?.intervalMaxSeconds,
+      settings?.numwantMax,
+      settings?.allowPrivateIps,
+    ],
+    [900, 3600, 200, AllowPrivateIps.OFF],
   )
   await assert.rejects(
     ctl.changeSettings({ intervalSeconds: 7200 }),
@@ -418,7 +423,7 @@ test('before bootstrap a replica serves status, drain and stop, and rejects clus
   assert.deepEqual(seen.stops, [false])
   told.born = true
   const pieces = await Array.fromAsync(cluster.saveSnapshot({}))
-  assert.equal(Buffer.concat(pieces.map(({ piece }) => piece)).toString(), 'abcdef')
+  assert.equal(Buffer.concat(pieces.map(({ chunk: piece }) => piece)).toString(), 'abcdef')
   assert.ok(pieces.every(({ totalBytes }) => totalBytes === 6n))
 })
 

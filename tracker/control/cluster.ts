@@ -137,7 +137,7 @@ export const clusterRoutes =
       async *saveSnapshot() {
         const { totalBytes, pieces } = await requireMember().save()
         for await (const piece of pieces)
-          yield { piece: piece as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
+          yield { chunk: piece as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
       },
       async restoreSwarms(requests) {
         const { changes } = requireMember()
@@ -172,7 +172,7 @@ export const clusterRoutes =
       changeConfiguration({ changes }) {
         if (!replica.stopped())
           throw new ConnectError(
-            'this replica runs: stop it first, and keep its control API (skep ctl stop --stay)',
+            'this replica runs: stop it first, and keep its control API (skep ctl stop --standby)',
             Code.FailedPrecondition,
           )
         const problem = replica.setup.change(changes)

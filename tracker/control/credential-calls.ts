@@ -6,7 +6,7 @@ import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import {
   type Cluster,
   type KeySchema,
-  type TicketSchema,
+  type PasskeySchema,
   TokenRole,
   type TokenSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
@@ -17,11 +17,11 @@ import { assertChanged } from './undone.ts'
 
 type Calls = Pick<
   ServiceImpl<typeof Cluster>,
-  | 'listTickets'
-  | 'getTicket'
-  | 'addTicket'
-  | 'revokeTicket'
-  | 'rotateTicketKey'
+  | 'listPasskeys'
+  | 'getPasskey'
+  | 'addPasskey'
+  | 'revokePasskey'
+  | 'rotatePasskeyKey'
   | 'listKeys'
   | 'addKey'
   | 'revokeKey'
@@ -38,11 +38,14 @@ export const TOKEN_ROLES: { readonly [R in Role]: TokenRole } = {
 
 /** Returns the handlers. `cluster` throws the client-facing error if the replica is not a member yet. */
 export function credentialCalls(cluster: () => Credentials): Calls {
-  const revoke = async (kind: 'ticket' | 'key' | 'token', name: string): Promise<Record<string, never>> => {
+  const revoke = async (kind: 'passkey' | 'key' | 'token', name: string): Promise<Record<string, never>> => {
     assertChanged(await cluster().revoke(kind, name))
     return {}
   }
-  const page = (kind: 'ticket' | 'key', { pageSize, pageToken }: { pageSize: number; pageToken: string }) => {
+  const page = (
+    kind: 'passkey' | 'key',
+    { pageSize, pageToken }: { pageSize: number; pageToken: string },
+  ) => {
     if (!/^\d{0,5}$/.test(pageToken))
       throw new ConnectError(
         'page_token: the next_page_token of the page before is needed',
@@ -52,29 +55,29 @@ export function credentialCalls(cluster: () => Credentials): Calls {
     return { found, nextPageToken: next === 0 ? '' : String(next) }
   }
   return {
-    listTickets(request) {
-      const { found, nextPageToken } = page('ticket', request)
-      return { tickets: found.map(passkeyMessage), nextPageToken }
+    listPasskeys(request) {
+      const { found, nextPageToken } = page('passkey', request)
+      return { passkeys: found.map(passkeyMessage), nextPageToken }
     },
-    getTicket({ name }) {
-      const passkey = cluster().named('ticket', name)
-      if (passkey === null) throw new ConnectError(missing('ticket', name).why, Code.NotFound)
+    getPasskey({ name }) {
+      const passkey = cluster().named('passkey', name)
+      if (passkey === null) throw new ConnectError(missing('passkey', name).why, Code.NotFound)
       const text = cluster().textOf(passkey)
-      if (text !== null) return { ticket: passkeyMessage(passkey), text }
+      if (text !== null) return { passkey: passkeyMessage(passkey), text }
       throw new ConnectError(
-        'this cluster began with a saved table, and has no ticket key yet: skep ctl tickets rotate draws one',
+        'this cluster began with a saved table, and has no passkey key yet: skep ctl passkeys rotate draws one',
         Code.FailedPrecondition,
       )
     },
-    async addTicket({ name, infoHash, lifetimeSeconds, peersMost }) {
+    async addPasskey({ name, infoHash, lifetimeSeconds, maxPeers }) {
       const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
       const hash = infoHash.length === 0 ? null : infoHash
-      const added = await cluster().add({ kind: 'ticket', name, infoHash: hash, peersMost, ...lifetime })
+      const added = await cluster().add({ kind: 'passkey', name, infoHash: hash, maxPeers, ...lifetime })
       assertChanged(added)
-      return { ticket: passkeyMessage(added.credential), text: added.text }
+      return { passkey: passkeyMessage(added.credential), text: added.text }
     },
-    revokeTicket: ({ name }) => revoke('ticket', name),
-    async rotateTicketKey() {
+    revokePasskey: ({ name }) => revoke('passkey', name),
+    async rotatePasskeyKey() {
       assertChanged(await cluster().rotate())
       return { generation: cluster().generation }
     },
@@ -105,17 +108,17 @@ export function credentialCalls(cluster: () => Credentials): Calls {
 const common = ({ name, expirySeconds, madeSeconds }: Credential) => ({
   name,
   expiresAt: BigInt(expirySeconds),
-  madeAt: BigInt(madeSeconds),
+  createdAt: BigInt(madeSeconds),
 })
 
 const seen = ({ seenSecondsAgo }: Credential) =>
   seenSecondsAgo === null ? {} : { seenSecondsAgo: BigInt(seenSecondsAgo) }
 
-const passkeyMessage = (passkey: Credential): MessageInitShape<typeof TicketSchema> => ({
+const passkeyMessage = (passkey: Credential): MessageInitShape<typeof PasskeySchema> => ({
   ...common(passkey),
   ...seen(passkey),
   infoHash: new Uint8Array(passkey.infoHash ?? []),
-  peersMost: passkey.peersMost,
+  maxPeers: passkey.maxPeers,
   peers: passkey.peers,
   uploadedBytes: BigInt(passkey.uploadedBytes),
   downloadedBytes: BigInt(passkey.downloadedBytes),

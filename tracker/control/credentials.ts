@@ -4,7 +4,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { clientKeyLine } from '@skep/wire/signing.ts'
-import { encodePasskey, keySecret } from '../credentials/ticket.ts'
+import { encodePasskey, keySecret } from '../credentials/passkey.ts'
 import {
   addEntry,
   type NewCredential,
@@ -28,7 +28,7 @@ import type { Store } from '../swarm/store.ts'
 import type { ChangeFailure, ChangeResult } from './changes.ts'
 import { digestOf, isAmong, ROOT, type StoredToken } from './tokens.ts'
 
-export type CredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'peersMost'> & {
+export type CredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
   /** 0 means that the credential never expires. */
   readonly lifetimeSeconds: number
 }
@@ -71,7 +71,7 @@ export class Credentials {
   /**
    * Returns one page, starting at `slot`. Listing all passkeys or keys at once would block the event loop.
    */
-  page(kind: 'ticket' | 'key', slot: number, limit = MAX_PAGE_SIZE): CredentialPage {
+  page(kind: 'passkey' | 'key', slot: number, limit = MAX_PAGE_SIZE): CredentialPage {
     return credentialsFrom(this.dependencies.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE))
   }
 
@@ -93,9 +93,9 @@ export class Credentials {
    * yet.
    */
   textOf(credential: Credential): string | null {
-    const { generation, ticketKey, clientSecret } = credentialKeys(this.dependencies.store)
-    if (credential.kind === 'ticket')
-      return ticketKey && encodePasskey({ ...credential, key: ticketKey, generation })
+    const { generation, passkeyKey, clientSecret } = credentialKeys(this.dependencies.store)
+    if (credential.kind === 'passkey')
+      return passkeyKey && encodePasskey({ ...credential, key: passkeyKey, generation })
     return (
       clientSecret && clientKeyLine({ ...credential, secret: keySecret(clientSecret, credential.number) })
     )

@@ -23,8 +23,8 @@ const RETRY_MS = 50
 
 export type RestoreRequest = {
   readonly replaceClusterId: string
-  readonly sheet: Uint8Array
-  readonly sheets?: number | undefined
+  readonly chunk: Uint8Array
+  readonly chunkCount?: number | undefined
 }
 export type Restore = (requests: AsyncIterable<RestoreRequest>) => Promise<ChangeResult>
 
@@ -59,21 +59,21 @@ class Restoring {
   async run(requests: AsyncIterable<RestoreRequest>): Promise<ChangeResult> {
     let replace: string | null = null
     let number = 0
-    for await (const { replaceClusterId, sheet, sheets } of requests) {
+    for await (const { replaceClusterId, chunk, chunkCount } of requests) {
       if (replace === null) {
         const no = await this.refusal(replaceClusterId)
         if (no !== null) return no
         replace = replaceClusterId
       }
-      if (sheets !== undefined) {
-        if (sheets === number) return await this.activate(number, replace === '')
+      if (chunkCount !== undefined) {
+        if (chunkCount === number) return await this.activate(number, replace === '')
         return {
           kind: 'invalid',
-          why: `${sheets} sheets were announced, ${number} came: nothing was replaced`,
+          why: `${chunkCount} sheets were announced, ${number} came: nothing was replaced`,
         }
       }
-      const words = new Int32Array(Uint8Array.from(sheet.subarray(0, sheet.length & ~3)).buffer)
-      const problem = sheet.length % 4 === 0 ? this.reader.fault(words) : 'a sheet that ends within a word'
+      const words = new Int32Array(Uint8Array.from(chunk.subarray(0, chunk.length & ~3)).buffer)
+      const problem = chunk.length % 4 === 0 ? this.reader.fault(words) : 'a sheet that ends within a word'
       if (problem !== null)
         return { kind: 'invalid', why: `sheet ${number}: ${problem}; nothing was replaced` }
       const outcome = await this.proposeWithRetry(restoreChunkEntry(this.id, number, words), () => false)

@@ -34,7 +34,7 @@ export const CALLS: { readonly [K in keyof (typeof Cluster)['method']]: Rule } =
   getSettings: unaudited('reader'),
   getConfiguration: unaudited('reader'),
   getAccess: unaudited('reader'),
-  listTickets: unaudited('reader'),
+  listPasskeys: unaudited('reader'),
   listKeys: unaudited('reader'),
 
   // Reveals which client networks request which torrents.
@@ -47,10 +47,10 @@ export const CALLS: { readonly [K in keyof (typeof Cluster)['method']]: Rule } =
   drain: auditedRule('operator'),
   transferLeadership: auditedRule('operator'),
   // Returns the secret passkey.
-  getTicket: auditedRule('operator'),
-  addTicket: auditedRule('operator'),
-  revokeTicket: auditedRule('operator'),
-  rotateTicketKey: auditedRule('operator'),
+  getPasskey: auditedRule('operator'),
+  addPasskey: auditedRule('operator'),
+  revokePasskey: auditedRule('operator'),
+  rotatePasskeyKey: auditedRule('operator'),
   addKey: auditedRule('operator'),
   revokeKey: auditedRule('operator'),
 

@@ -73,7 +73,7 @@ for (const [what, bytes] of [
     const { port, owner, server } = await world(t)
     await openConnections(t, port, 200, bytes)
     assert.equal((await owner.status({}, { timeoutMs: 5000 })).name, 'r0')
-    if (!bytes.endsWith('{')) assert.ok(server.counts.strangersCrowded >= 200 - 64)
+    if (!bytes.endsWith('{')) assert.ok(server.counts.unauthenticatedEvicted >= 200 - 64)
   })
 
 test('a client is told when all authenticated slots are busy, and gets in once one is free', async (t) => {

@@ -15,6 +15,7 @@ import { connectNodeAdapter } from '@connectrpc/connect-node'
 import type { Certificate } from '@skep/cli/certificates.ts'
 import { Securing, TLS_FIRST } from '@skep/cli/securing.ts'
 import { RELAYED_HEADER } from '@skep/wire/relaying.ts'
+import { acceptDeprecatedNames } from '../http/aliases.ts'
 import { HandshakeLimiter, KnownNetworks } from '../replica/transport/strangers.ts'
 import { monotonicMs } from '../threads/state.ts'
 import { Sweeper } from '../threads/sweeper.ts'
@@ -32,7 +33,8 @@ const MAX_REQUEST_BYTES = 8 * 1024 * 1024
 /** Timeout for receiving a request body. For a streamed restore, it is an idle timeout instead. */
 const BODY_MS = 60_000
 const RESTORE_PATH = '/skep.cluster.v1.Cluster/RestoreSwarms'
-const PASSKEY_METRICS_PATH = '/metrics/tickets'
+/** The second path is deprecated. */
+const PASSKEY_METRICS_PATHS = ['/metrics/passkeys', '/metrics/tickets']
 /** Idle timeout between requests, including the next request's headers. */
 const IDLE_MS = 60_000
 const LOOPBACK = /^(::ffff:)?127\.|^::1$/
@@ -55,8 +57,8 @@ export type ControlServerOptions = {
   readonly tls?: ControlTls | null
   /** Liveness check for GET /health, which needs no token. */
   readonly live: () => { readonly ok: boolean; readonly reason: string }
-  /** Produces the body of GET /metrics/tickets, which accepts a token of any role. */
-  readonly ticketMetrics?: () => AsyncIterable<string>
+  /** Produces the body of GET /metrics/passkeys, which accepts a token of any role. */
+  readonly passkeyMetrics?: () => AsyncIterable<string>
 }
 
 export type ControlTls = {
@@ -66,17 +68,17 @@ export type ControlTls = {
 
 /** The server's counters and their help texts. */
 export const CONTROL_COUNTERS = {
-  strangersCrowded: 'Connections that had not shown the token and gave way to newer ones',
-  strangersLate: 'Connections that did not show the token in time',
-  wrongTokens: 'Requests with a wrong token',
-  wrongTokensLimited: 'Those beyond what one address may show, answered later and by 429',
+  unauthenticatedEvicted: 'Unauthenticated connections closed to make room for newer ones',
+  unauthenticatedTimedOut: 'Connections that did not authenticate in time',
+  wrongTokens: 'Requests with an invalid token',
+  wrongTokensLimited: 'Invalid tokens over the per-address rate limit, which get a delayed 429',
 } as const
 
 export type ControlCounts = Record<keyof typeof CONTROL_COUNTERS, number>
 
 export const controlCounts = (): ControlCounts => ({
-  strangersCrowded: 0,
-  strangersLate: 0,
+  unauthenticatedEvicted: 0,
+  unauthenticatedTimedOut: 0,
   wrongTokens: 0,
   wrongTokensLimited: 0,
 })
@@ -148,7 +150,7 @@ class ControlListener {
   private readonly unauthenticated = new HandshakeLimiter<Connection>(
     UNAUTHENTICATED_LIMITS,
     ({ socket }, why) => {
-      this.counts[why === 'late' ? 'strangersLate' : 'strangersCrowded']++
+      this.counts[why === 'late' ? 'unauthenticatedTimedOut' : 'unauthenticatedEvicted']++
       socket.destroy()
     },
     (network) => this.known.has(network),
@@ -166,7 +168,10 @@ class ControlListener {
     this.securing = options.tls ? new Securing(options.tls.certificate) : null
     this.names = [hostname(), options.controlHost, ...(options.names ?? [])]
     this.calls = connectNodeAdapter({
-      routes: options.routes,
+      routes(router) {
+        options.routes(router)
+        acceptDeprecatedNames(router)
+      },
       readMaxBytes: MAX_REQUEST_BYTES,
       grpcWeb: true,
       contextValues: (request) => createContextValues().set(CALLER_KEY, this.callers.get(request)!),
@@ -256,12 +261,12 @@ class ControlListener {
       return
     }
     this.enforceTimeouts(connection, request, response)
-    if (request.url === PASSKEY_METRICS_PATH && request.method === 'GET') {
+    if (PASSKEY_METRICS_PATHS.includes(request.url ?? '') && request.method === 'GET') {
       const headers = { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }
       ;(response as ServerResponse).writeHead(200, { ...headers, 'cache-control': 'no-store' })
       request.resume()
       // Ignore errors from a client that disconnects early.
-      pipeline(this.options.ticketMetrics?.() ?? [], response as ServerResponse, () => undefined)
+      pipeline(this.options.passkeyMetrics?.() ?? [], response as ServerResponse, () => undefined)
     } else this.calls(request as IncomingMessage, response as ServerResponse)
   }
 

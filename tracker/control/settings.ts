@@ -4,40 +4,40 @@
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
 import {
-  AllowPrivate,
+  AllowPrivateIps,
   type ChangeSettingsRequest,
+  PasskeyMode,
   Publishers,
   type SettingsSchema,
-  TicketMode,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Settings } from '../swarm/settings.ts'
 
 /** API enum values for the settings that are strings internally. */
 const ENUM_VALUES = {
-  allowPrivate: { auto: AllowPrivate.AUTO, on: AllowPrivate.ON, off: AllowPrivate.OFF },
+  allowPrivate: { auto: AllowPrivateIps.AUTO, on: AllowPrivateIps.ON, off: AllowPrivateIps.OFF },
   publish: { anyone: Publishers.ANYONE, token: Publishers.TOKEN, nobody: Publishers.NOBODY },
-  tickets: { off: TicketMode.OFF, optional: TicketMode.OPTIONAL, required: TicketMode.REQUIRED },
+  passkeys: { off: PasskeyMode.OFF, optional: PasskeyMode.OPTIONAL, required: PasskeyMode.REQUIRED },
 } as const
 
 /** Returns a setting's value in its API representation. */
 export const settingApiValue = (key: keyof Settings, value: unknown): unknown =>
-  key === 'allowPrivate' || key === 'publish' || key === 'tickets'
+  key === 'allowPrivate' || key === 'publish' || key === 'passkeys'
     ? (ENUM_VALUES[key] as Record<string, number>)[value as string]
     : value
 
-export const settingsMessage = (settings: Settings) =>
+export const settingsMessage = ({ allowPrivate, ...settings }: Settings) =>
   ({
     ...settings,
-    allowPrivate: ENUM_VALUES.allowPrivate[settings.allowPrivate],
+    allowPrivateIps: ENUM_VALUES.allowPrivate[allowPrivate],
     publish: ENUM_VALUES.publish[settings.publish],
-    tickets: ENUM_VALUES.tickets[settings.tickets],
+    passkeys: ENUM_VALUES.passkeys[settings.passkeys],
   }) satisfies MessageInitShape<typeof SettingsSchema>
 
 /** Returns the settings that a request changes. Throws `ConnectError` for an unknown enum value. */
 export function settingsChange({
-  allowPrivate,
+  allowPrivateIps: allowPrivate,
   publish,
-  tickets,
+  passkeys,
   ...request
 }: ChangeSettingsRequest): Partial<Settings> {
   const { intervalSeconds, intervalMaxSeconds, numwantDefault, numwantMax, lsd } = request
@@ -49,7 +49,7 @@ export function settingsChange({
     ...(lsd !== undefined && { lsd }),
     ...(allowPrivate !== undefined && { allowPrivate: enumName('allowPrivate', allowPrivate) }),
     ...(publish !== undefined && { publish: enumName('publish', publish) }),
-    ...(tickets !== undefined && { tickets: enumName('tickets', tickets) }),
+    ...(passkeys !== undefined && { passkeys: enumName('passkeys', passkeys) }),
   }
 }
 

@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { formatNetwork, parseNetwork } from '@skep/wire/network.ts'
-import { AccessList, AccessOperation, Fate } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { AccessList, AccessOperation, Action } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { topTable } from '../ctl/top.ts'
 import { world } from './world.case.ts'
 
 test('Top reports the busiest clients by network', async (t) => {
   const response = await (await world(t)).root.top({})
-  const [{ name, perSecond, fate }] = response.networks as [(typeof response.networks)[0]]
-  assert.deepEqual([name, perSecond, fate], ['192.0.2.0/24', 80, Fate.HELD])
+  const [{ name, perSecond, action }] = response.networks as [(typeof response.networks)[0]]
+  assert.deepEqual([name, perSecond, action], ['192.0.2.0/24', 80, Action.RATE_LIMITED])
   assert.match(
     topTable(response),
     /192\.0\.2\.0\/24 +80 +50\.0 % {2}held to a share\n\ntorrent.*\nnobody asks/,

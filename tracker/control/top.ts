@@ -1,7 +1,7 @@
 // Converts the sampled top clients and torrents (budget/talkers.ts) to a control API response.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import { Fate, type TopResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Action, type TopResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { DENIED, networkOf, RATE_LIMITED, type Talker, talkersOf } from '../budget/talkers.ts'
 import type { NamedPeer, NamedPeers } from '../http/named.ts'
 
@@ -12,14 +12,17 @@ export const topOf = (talkers: readonly SharedArrayBuffer[], named: NamedPeers, 
   named: named.list(nowMs),
 })
 
-const ACTIONS: Readonly<Record<number, Fate>> = { [RATE_LIMITED]: Fate.HELD, [DENIED]: Fate.DENIED }
+const ACTIONS: Readonly<Record<number, Action>> = {
+  [RATE_LIMITED]: Action.RATE_LIMITED,
+  [DENIED]: Action.DENIED,
+}
 
 export function topMessage({ networks, torrents, named }: Top): MessageInitShape<typeof TopResponseSchema> {
   const entryOf = (talker: Talker, name: string) => ({
     name,
     perSecond: talker.perSecond,
     share: talker.share,
-    fate: ACTIONS[talker.fate] ?? Fate.SERVED,
+    action: ACTIONS[talker.fate] ?? Action.SERVED,
   })
   return {
     named,

@@ -12,8 +12,8 @@ import { Store } from '../swarm/store.ts'
 import type { AuditRecord } from './audit.ts'
 import { changesOf, type Propose } from './changes.ts'
 import { clusterRoutes, type StatusMessage } from './cluster.ts'
+import { passkeyMetrics } from './passkey-metrics.ts'
 import { startControlServer } from './server.ts'
-import { ticketMetrics } from './ticket-metrics.ts'
 import { Tokens } from './tokens.ts'
 
 /** Lifecycle stubs for a replica that is always running. */
@@ -74,7 +74,7 @@ export async function world(t: TestContext, { level = 4, status = {}, leads = tr
   const server = await startControlServer({
     ...{ controlHost: '127.0.0.1', controlPort: 0, tokens, routes: clusterRoutes(replica) },
     audit: (audited) => audits.push(audited),
-    ticketMetrics: () => ticketMetrics((slot) => changes.credentials.page('ticket', slot)),
+    passkeyMetrics: () => passkeyMetrics((slot) => changes.credentials.page('passkey', slot)),
     live: () => ({ ok: true, reason: '' }),
   })
   t.after(() => server.stop())

@@ -10,9 +10,9 @@ import { addEntry, revokeEntry } from '../swarm/credential-entry.ts'
 import { credentialKeys, credentialNamed } from '../swarm/credentials.ts'
 import { settingsEntry } from '../swarm/entry.ts'
 import { Gate } from './gate.ts'
+import { encodePasskey, keySecret } from './passkey.ts'
 import { ADMITTED, CLOCK_SKEW, INVALID } from './refusals.ts'
 import { PresentedCredential } from './shown.ts'
-import { encodePasskey, keySecret } from './ticket.ts'
 
 const NOW = 1_800_000_000
 const HOUR = 3600
@@ -25,12 +25,12 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
   t.after(() => replica.stop())
   const { store } = replica
   const spare = new Uint8Array(64).map((_, i) => i + 1)
-  replica.propose(settingsEntry({ tickets: 'required' }))
+  replica.propose(settingsEntry({ passkeys: 'required' }))
   const add = (name: string, expirySeconds = 0): string => {
-    replica.propose(addEntry({ kind: 'ticket', name, madeSeconds: 1, mark: 1, spare, expirySeconds }))
-    const { number } = credentialNamed(store, 'ticket', name)!
-    const { generation, ticketKey } = credentialKeys(store)
-    return encodePasskey({ key: ticketKey!, generation, number, expirySeconds, infoHash: null })
+    replica.propose(addEntry({ kind: 'passkey', name, madeSeconds: 1, mark: 1, spare, expirySeconds }))
+    const { number } = credentialNamed(store, 'passkey', name)!
+    const { generation, passkeyKey } = credentialKeys(store)
+    return encodePasskey({ key: passkeyKey!, generation, number, expirySeconds, infoHash: null })
   }
   const passkeys = {
     good: add('good'),
@@ -39,7 +39,7 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
     revoked: add('revoked'),
     forged: `${add('forged').slice(0, -2)}AA`,
   }
-  replica.propose(revokeEntry({ kind: 'ticket', name: 'revoked' }))
+  replica.propose(revokeEntry({ kind: 'passkey', name: 'revoked' }))
   replica.propose(addEntry({ kind: 'key', name: 'agent', madeSeconds: 1, mark: 1, spare }))
   const { number } = credentialNamed(store, 'key', 'agent')!
   const key = { name: 'agent', number, secret: keySecret(credentialKeys(store).clientSecret!, number) }
@@ -48,7 +48,7 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
     const gate = new Gate(store, () => clock * 1000)
     const checkPasskey = (text: string): number => {
       const shown = new PresentedCredential()
-      shown.ticketIn(text, 0, text.length)
+      shown.passkeyIn(text, 0, text.length)
       return gate.judge(shown, HASH, 0)
     }
     const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds: NOW, nonce }).slice(10)

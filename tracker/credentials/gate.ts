@@ -1,4 +1,4 @@
-// Authenticates requests when passkeys are enabled (the `tickets` setting). Each thread has one gate, which
+// Authenticates requests when passkeys are enabled (the `passkeys` setting). Each thread has one gate, which
 // all its front ends use. Checking a passkey takes one lookup in the replicated table and one comparison: its
 // MAC is cached per thread until any credential changes. Valid and invalid passkeys take the same time to
 // check.
@@ -9,15 +9,15 @@ import {
   CredentialLookup,
   credentialKeys,
   credentialsRevision,
+  KIND_PASSKEY as PASSKEY_RECORD,
   PASSKEYS_REQUIRED,
   passkeyMode,
-  KIND_PASSKEY as TICKET_RECORD,
 } from '../swarm/credentials.ts'
 import type { Store } from '../swarm/store.ts'
+import { passkeyMac } from './passkey.ts'
 import { ADMITTED, INVALID, MISSING, PASSKEY_PEER_LIMIT, WRONG_TORRENT } from './refusals.ts'
 import { NO_CREDENTIAL, PASSKEY, type PresentedCredential } from './shown.ts'
 import { Signatures } from './signatures.ts'
-import { passkeyMac } from './ticket.ts'
 
 /** The low 16 bits of a credential number are its slot in the table. */
 const SLOTS = 0x10000
@@ -88,7 +88,7 @@ export class Gate {
   ): number {
     if (this.known.length === 0) this.allocateCache()
     const { lookup: look, known } = this
-    const found = look.find(number) && look.kind === TICKET_RECORD
+    const found = look.find(number) && look.kind === PASSKEY_RECORD
     const k = found ? this.cacheOffset(number) : SLOTS * CACHE_ENTRY_WORDS
     let now = 0
     let before = 0
@@ -123,10 +123,10 @@ export class Gate {
 
   private cacheMacs(k: number, number: number, revision: number): void {
     const { known, lookup: look } = this
-    const { generation, ticketKey, previousTicketKey } = credentialKeys(this.store)
+    const { generation, passkeyKey, previousPasskeyKey } = credentialKeys(this.store)
     const { expirySeconds } = look
     const infoHash = look.allTorrents ? null : new Uint8Array(look.infoHash.slice().buffer)
-    for (const [i, key] of [ticketKey, previousTicketKey].entries()) {
+    for (const [i, key] of [passkeyKey, previousPasskeyKey].entries()) {
       const code = k + 2 + i * 4
       if (key === null) randomFillSync(known, code, 4)
       else {
@@ -149,6 +149,6 @@ export class Gate {
     if ((word0 & HAS_PASSKEY) === 0) return this.mode === PASSKEYS_REQUIRED ? MISSING : ADMITTED
     const { lookup: look } = this
     if (!look.find(words[at + WORD_PASSKEY]!)) return INVALID
-    return look.peersMost !== 0 && look.peers >= look.peersMost ? PASSKEY_PEER_LIMIT : ADMITTED
+    return look.maxPeers !== 0 && look.peers >= look.maxPeers ? PASSKEY_PEER_LIMIT : ADMITTED
   }
 }

@@ -18,13 +18,13 @@ export const MISSING_OVER_UDP = 9
 /** Failure messages, indexed by result code. */
 export const AUTH_FAILURE_MESSAGES: readonly string[] = [
   '',
-  'this tracker needs a ticket: ask its owner for a personal announce URL',
-  'this ticket is not valid (any more)',
-  'this ticket is for another torrent',
-  'too many peers with this ticket',
+  'this tracker needs a passkey: ask its owner for a personal announce URL',
+  'this passkey is not valid (any more)',
+  'this passkey is for another torrent',
+  'too many peers with this passkey',
   'this signature is not valid: the client key was revoked, or is not of this tracker',
   'this request was signed at another time: the clocks of signer and tracker differ by over two minutes',
   'this signed request was answered before: each needs a nonce of its own',
   'too many signed requests at once: try again in two minutes',
-  'this tracker needs a ticket, which your client sends by HTTP only: use your personal http:// announce URL',
+  'this tracker needs a passkey, which your client sends by HTTP only: use your personal http:// announce URL',
 ]

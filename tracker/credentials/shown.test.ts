@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
 import { type ClientKey, type Hmac, signedTarget, signedUrlData } from '@skep/wire/signing.ts'
+import { encodePasskey, keySecret, passkeyMac } from './passkey.ts'
 import { MALFORMED_CREDENTIAL, NO_CREDENTIAL, PASSKEY, PresentedCredential, SIGNATURE } from './shown.ts'
-import { encodePasskey, keySecret, passkeyMac } from './ticket.ts'
 
 const FIELDS = {
   key: new Uint8Array(32).fill(1),

@@ -2,7 +2,7 @@
 // reuses one object, so parsing a passkey allocates nothing. gate.ts verifies the result.
 
 import { callData, NONCE_LENGTH, SIGNATURE_BYTES, SIGNATURE_LENGTH } from '@skep/wire/signing.ts'
-import { MAC_BYTES, PASSKEY_LENGTH } from './ticket.ts'
+import { MAC_BYTES, PASSKEY_LENGTH } from './passkey.ts'
 
 export const NO_CREDENTIAL = 0
 export const PASSKEY = 1
@@ -49,7 +49,7 @@ export class PresentedCredential {
   }
 
   /** Parses the passkey in text[from..end). Each character stands for one byte. */
-  ticketIn(text: string, from: number, end: number): void {
+  passkeyIn(text: string, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
     if (end - from !== PASSKEY_LENGTH) return
     for (let i = 0; i < PASSKEY_LENGTH; i++) this.codes[i] = Math.min(255, text.charCodeAt(from + i))

@@ -14,6 +14,7 @@ import { CredentialLookup, credentialKeys, credentialNamed } from '../swarm/cred
 import { settingsEntry } from '../swarm/entry.ts'
 import { packetBench } from '../udp/fuzz.ts'
 import { Gate } from './gate.ts'
+import { keySecret } from './passkey.ts'
 import {
   ADMITTED,
   AUTH_FAILURE_MESSAGES,
@@ -26,7 +27,6 @@ import {
 } from './refusals.ts'
 import { PresentedCredential } from './shown.ts'
 import { Signatures } from './signatures.ts'
-import { keySecret } from './ticket.ts'
 
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 const HASH = new Uint8Array(20).fill(1)
@@ -35,7 +35,7 @@ const nonce = (n: number): string => String(n).padStart(16, 'n')
 
 function addClientKey(replica: LocalReplica, name: string): ClientKey {
   const spare = new Uint8Array(64).map((_, i) => i + 1)
-  replica.propose(settingsEntry({ tickets: 'required' }))
+  replica.propose(settingsEntry({ passkeys: 'required' }))
   replica.propose(addEntry({ kind: 'key', name, madeSeconds: 1, mark: 1, spare }))
   const { number } = credentialNamed(replica.store, 'key', name)!
   return { name, number, secret: keySecret(credentialKeys(replica.store).clientSecret!, number) }

@@ -12,9 +12,9 @@ import {
   KEY as KEY_RECORD,
 } from '../swarm/credentials.ts'
 import type { Store } from '../swarm/store.ts'
+import { keySecret, MAC_BYTES } from './passkey.ts'
 import { ADMITTED, BAD_SIGNATURE, CLOCK_SKEW, INVALID, REPLAYED, TOO_MANY_SIGNED } from './refusals.ts'
 import { type PresentedCredential, SIGNATURE } from './shown.ts'
-import { keySecret, MAC_BYTES } from './ticket.ts'
 
 /** Maximum number of derived key secrets cached per thread. */
 const MAX_CACHED_SECRETS = 4096

@@ -25,7 +25,7 @@ export type TestClient = {
   readonly n: number
   readonly infoHash: Uint8Array<ArrayBuffer>
   /** The passkey, or null to send none. */
-  readonly ticket: string | null
+  readonly passkey: string | null
   readonly event?: 'stopped'
 }
 export type TransportFixture = {
@@ -47,13 +47,13 @@ const setting = (replica: LocalReplica) => ({
 /** `urlPrefix` returns the path and the leading query parameters of a request. */
 const byHttp =
   (
-    urlPrefix: (name: string, ticket: string | null) => string,
+    urlPrefix: (name: string, passkey: string | null) => string,
     headers: Record<string, string> = {},
   ): OpenTransport =>
   async (t) => {
     const { replica, port } = await front(t)
-    const send = (name: string, { n, ticket }: TestClient, query: string) =>
-      get(port, `${urlPrefix(name, ticket)}${query}`, { headers: { ...from(n), ...headers } })
+    const send = (name: string, { n, passkey }: TestClient, query: string) =>
+      get(port, `${urlPrefix(name, passkey)}${query}`, { headers: { ...from(n), ...headers } })
     return {
       ...setting(replica),
       async announce(caller) {
@@ -71,10 +71,10 @@ const byHttp =
     }
   }
 
-const inQuery = (name: string, ticket: string | null): string =>
-  ticket === null ? `/${name}?` : `/${name}?t=${ticket}&`
-const inPath = (name: string, ticket: string | null): string =>
-  ticket === null ? `/${name}?` : `/t/${ticket}/${name}?`
+const inQuery = (name: string, passkey: string | null): string =>
+  passkey === null ? `/${name}?` : `/${name}?t=${passkey}&`
+const inPath = (name: string, passkey: string | null): string =>
+  passkey === null ? `/${name}?` : `/t/${passkey}/${name}?`
 
 /** `serialize` encodes the message as JSON. */
 const byJson =
@@ -91,15 +91,15 @@ const byJson =
       return response.message
     }
     const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
-    const passkeyField = (ticket: string | null) => (ticket === null ? {} : { ticket })
+    const passkeyField = (passkey: string | null) => (passkey === null ? {} : { passkey })
     return {
       ...setting(replica),
-      announce: ({ n, infoHash, ticket, event = 'none' }) => {
+      announce: ({ n, infoHash, passkey, event = 'none' }) => {
         const peer = { infoHash: hex(infoHash), peerId: hex(peerId(n)), port: 7000 + n, event }
-        return call('Announce', n, { ...peer, ...passkeyField(ticket) })
+        return call('Announce', n, { ...peer, ...passkeyField(passkey) })
       },
-      scrape: ({ n, infoHash, ticket }) =>
-        call('Scrape', n, { infoHashes: [hex(infoHash)], ...passkeyField(ticket) }),
+      scrape: ({ n, infoHash, passkey }) =>
+        call('Scrape', n, { infoHashes: [hex(infoHash)], ...passkeyField(passkey) }),
     }
   }
 
@@ -113,12 +113,12 @@ const byGrpc: OpenTransport = async (t) => {
     )
   return {
     ...setting(replica),
-    announce: ({ n, infoHash, ticket, event }) => {
+    announce: ({ n, infoHash, passkey, event }) => {
       const peer = { infoHash, peerId: peerId(n), port: 7000 + n, event: event === undefined ? 0 : 2 }
-      return result(client.announce({ ...peer, ticket: ticket ?? '' }, { headers: from(n) }))
+      return result(client.announce({ ...peer, passkey: passkey ?? '' }, { headers: from(n) }))
     },
-    scrape: ({ n, infoHash, ticket }) =>
-      result(client.scrape({ infoHashes: [infoHash], ticket: ticket ?? '' }, { headers: from(n) })),
+    scrape: ({ n, infoHash, passkey }) =>
+      result(client.scrape({ infoHashes: [infoHash], passkey: passkey ?? '' }, { headers: from(n) })),
   }
 }
 
@@ -126,19 +126,19 @@ const byGrpc: OpenTransport = async (t) => {
 const byPublish: OpenTransport = async (t) => {
   const { replica, port } = await front(t)
   const client = createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
-  const announce: TransportFixture['announce'] = async ({ n, infoHash, ticket, event }) => {
+  const announce: TransportFixture['announce'] = async ({ n, infoHash, passkey, event }) => {
     if (event !== undefined) {
       const peer = { infoHash, peerId: peerId(n), port: 7000 + n, event: 2, leftBytes: 0n }
-      return client.announce({ ...peer, ticket: ticket ?? '' }, { headers: from(n) }).then(() => '')
+      return client.announce({ ...peer, passkey: passkey ?? '' }, { headers: from(n) }).then(() => '')
     }
     const torrent = { infoHash, name: 'a film', sizeBytes: 1n, peerId: peerId(n), port: 7000 + n }
-    return client.publish({ ...torrent, ticket: ticket ?? '' }, { headers: from(n) }).then(
+    return client.publish({ ...torrent, passkey: passkey ?? '' }, { headers: from(n) }).then(
       () => '',
       (error) => ConnectError.from(error).rawMessage,
     )
   }
-  const scrape: TransportFixture['scrape'] = ({ n, infoHash, ticket }) =>
-    client.scrape({ infoHashes: [infoHash], ticket: ticket ?? '' }, { headers: from(n) }).then(
+  const scrape: TransportFixture['scrape'] = ({ n, infoHash, passkey }) =>
+    client.scrape({ infoHashes: [infoHash], passkey: passkey ?? '' }, { headers: from(n) }).then(
       () => '',
       (error) => ConnectError.from(error).rawMessage,
     )
@@ -147,7 +147,7 @@ const byPublish: OpenTransport = async (t) => {
 
 /** `url` returns the part of the tracker URL that the client appends to its announce (BEP 41). */
 const byUdp =
-  (url: (ticket: string) => string): OpenTransport =>
+  (url: (passkey: string) => string): OpenTransport =>
   async (t) => {
     const replica = new LocalReplica()
     t.after(() => replica.stop())
@@ -171,10 +171,10 @@ const byUdp =
     }
     return {
       ...setting(replica),
-      async announce({ n, infoHash, ticket, event }) {
+      async announce({ n, infoHash, passkey, event }) {
         const peer = { infoHash, peerId: peerId(n), port: 7000 + n, key: n, ip: 0, numWant: -1 }
         const amounts = { downloaded: 0n, left: 1n, uploaded: 0n, event: event === undefined ? 0 : 3 }
-        const urlData = Buffer.from(ticket === null ? '/announce' : url(ticket))
+        const urlData = Buffer.from(passkey === null ? '/announce' : url(passkey))
         const ids = { kind: 'announce', connectionId: connected(n), transactionId: 2 } as const
         return send({ ...ids, ...peer, ...amounts, urlData }, n)
       },
@@ -188,7 +188,7 @@ const byUdp =
   }
 
 const byWebSocket =
-  (urlPrefix: (name: string, ticket: string | null) => string): OpenTransport =>
+  (urlPrefix: (name: string, passkey: string | null) => string): OpenTransport =>
   async (t) => {
     const replica = new LocalReplica()
     const { port1, port2 } = new MessageChannel()
@@ -204,10 +204,12 @@ const byWebSocket =
     })
     /** One socket per client. */
     const sockets = new Map<number, WebSocket>()
-    const exchange = async ({ n, ticket }: TestClient, message: object): Promise<string> => {
+    const exchange = async ({ n, passkey }: TestClient, message: object): Promise<string> => {
       let socket = sockets.get(n)
       if (socket === undefined) {
-        socket = new WebSocket(`ws://127.0.0.1:${port}${urlPrefix('announce', ticket)}`, { headers: from(n) })
+        socket = new WebSocket(`ws://127.0.0.1:${port}${urlPrefix('announce', passkey)}`, {
+          headers: from(n),
+        })
         sockets.set(n, socket)
         t.after(() => socket?.terminate())
         await once(socket, 'open')
@@ -235,8 +237,8 @@ export const TEST_TRANSPORTS: { readonly [name: string]: OpenTransport } = {
   'typed, in JSON with escapes': byJson((message) => JSON.stringify(message).replace('"info', '"\\u0069nfo')),
   'typed, by gRPC': byGrpc,
   'typed, as a publication': byPublish,
-  'UDP, in the query': byUdp((ticket) => `/announce?x=1&t=${ticket}`),
-  'UDP, in the path': byUdp((ticket) => `/t/${ticket}/announce`),
+  'UDP, in the query': byUdp((passkey) => `/announce?x=1&t=${passkey}`),
+  'UDP, in the path': byUdp((passkey) => `/t/${passkey}/announce`),
   'WebSocket, in the query': byWebSocket(inQuery),
   'WebSocket, in the path': byWebSocket(inPath),
 }

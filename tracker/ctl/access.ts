@@ -21,16 +21,16 @@ import { toJson } from './table.ts'
 export const ACCESS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'access',
-    summary: 'The lists of allowed and denied torrents, and of denied networks.',
+    summary: 'Show or change the torrent allow list, torrent deny list or network deny list.',
     words: [
       ['<list>', 'allow, deny or networks'],
       ['<action>', 'list, add, remove, replace or off'],
       [
         '[info_hash...]',
-        'hexadecimal, base32 or magnet links, or networks; for replace: a file, - is standard input',
+        'info_hashes (hex, base32 or magnet links) or networks; for replace, a file or - for standard input',
       ],
     ],
-    options: [['--revision <number>', 'Only if the list has this revision.']],
+    options: [['--revision <number>', 'Apply the change only if the list is at this revision.']],
     run: access,
   },
 ]

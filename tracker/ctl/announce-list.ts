@@ -12,22 +12,19 @@ import { type CtlContext, type CtlSubcommand, KEYS } from './asked.ts'
 export const ANNOUNCE_LIST_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'announce-list',
-    summary: 'Announce URLs as tiers, one for each replica, to paste into a client or a .torrent.',
+    summary: 'Print announce URLs for a client or .torrent file, one tier per replica.',
     words: [
       [
         '[host...]',
-        'names or addresses that clients know the replicas by, host or host:UDP-port:HTTP-port; none: as they know each other',
+        'public addresses of the replicas, as host or host:UDP-port:HTTP-port; default: their advertised addresses',
       ],
     ],
     options: [
       [
         '--only <udp|http|ws>',
-        'One protocol; without it UDP comes first, then HTTP, then browsers (WebTorrent).',
+        'Print one protocol only. The default is UDP, then HTTP, then WebSocket (WebTorrent).',
       ],
-      [
-        '--dns',
-        'Records for the zone of those hosts, by which clients know where their trackers run (BEP 34).',
-      ],
+      ['--dns', 'Print DNS records that tell clients the tracker ports of these hosts (BEP 34).'],
     ],
     keys: [...KEYS, 'udpPort', 'httpPort'],
     offline: (words) => words.length > 0,

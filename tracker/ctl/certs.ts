@@ -17,9 +17,11 @@ const NAME = /^(\*\.)?[a-z0-9_]([a-z0-9_-]{0,62})(\.[a-z0-9_-]{1,63})*$/i
 export const CERTS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'certs',
-    summary: 'Make certificates by an authority of your own, for trying TLS out and for replicas.',
-    words: [['<names...>', 'host name or address; several of one certificate joined by commas']],
-    options: [['--out <folder>', 'Where they go; the authority that is there is used again.']],
+    summary: 'Create certificates signed by a private CA, for testing TLS or for replicas.',
+    words: [
+      ['<names...>', 'host names or IP addresses; join several with commas to put them in one certificate'],
+    ],
+    options: [['--out <folder>', 'Output directory. An existing CA in it is reused.']],
     keys: [],
     offline: () => true,
     run: certs,

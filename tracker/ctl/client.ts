@@ -5,6 +5,7 @@
 import type { AgentOptions } from 'node:https'
 import { type Client, Code, ConnectError, createClient, type Interceptor } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
+import { DEPRECATED_METHODS } from '@skep/wire/proto/aliases.ts'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { forwardToLeader } from './leader.ts'
 
@@ -19,7 +20,11 @@ export function clusterClient(
   tokens: readonly string[],
   secure: AgentOptions | null = null,
 ): ClusterClient {
-  const interceptors: Interceptor[] = [forwardToLeader(() => client.status({})), bearer(tokens)]
+  const interceptors: Interceptor[] = [
+    forwardToLeader(() => client.status({})),
+    retryDeprecated,
+    bearer(tokens),
+  ]
   const more = secure === null ? {} : { nodeOptions: secure }
   const client: ClusterClient = createClient(
     Cluster,
@@ -27,6 +32,14 @@ export function clusterClient(
   )
   return client
 }
+
+/** Retries under a method's deprecated name if an older replica does not know the current one. */
+const retryDeprecated: Interceptor = (next) => (request) =>
+  next(request).catch((error: unknown) => {
+    const old = DEPRECATED_METHODS[request.method.name]
+    if (old === undefined || ConnectError.from(error).code !== Code.Unimplemented) throw error
+    return next({ ...request, url: request.url.replace(/\w+$/, old) })
+  })
 
 /**
  * Returns an interceptor that adds a bearer token. If the token is rejected, it tries the next one and keeps

@@ -31,27 +31,27 @@ async function commandRunner(t: TestContext) {
 
 test('a new passkey is printed as announce URLs, and can be shown, listed and revoked', async (t) => {
   const run = await commandRunner(t)
-  const { out } = await run('tickets add ada --expires 30d --peers 3 --json')
-  const { ticket, announce, 'announce-list': tiers } = JSON.parse(out)
-  assert.equal(announce, `http://127.0.0.1:8168/t/${ticket}/announce`)
-  assert.deepEqual(tiers, [[announce], [`udp://127.0.0.1:6969/announce?t=${ticket}`]])
-  assert.equal((await run('tickets show ada')).out, `${tiers.join('\n\n')}\n`)
-  assert.match((await run('tickets')).out, /^name .*\nada +all +in 29d23h +0 of 3 +0 B +0 B +- +never\n$/)
-  assert.match((await run('tickets revoke adda')).err, /no ticket called adda \(did you mean ada\?\)/)
-  assert.equal((await run('tickets revoke ada')).code, 0)
-  assert.deepEqual(JSON.parse((await run('tickets --json')).out), [])
+  const { out } = await run('passkeys add ada --expires 30d --peers 3 --json')
+  const { passkey, announce, 'announce-list': tiers } = JSON.parse(out)
+  assert.equal(announce, `http://127.0.0.1:8168/t/${passkey}/announce`)
+  assert.deepEqual(tiers, [[announce], [`udp://127.0.0.1:6969/announce?t=${passkey}`]])
+  assert.equal((await run('passkeys show ada')).out, `${tiers.join('\n\n')}\n`)
+  assert.match((await run('passkeys')).out, /^name .*\nada +all +in 29d23h +0 of 3 +0 B +0 B +- +never\n$/)
+  assert.match((await run('passkeys revoke adda')).err, /no passkey called adda \(did you mean ada\?\)/)
+  assert.equal((await run('passkeys revoke ada')).code, 0)
+  assert.deepEqual(JSON.parse((await run('passkeys --json')).out), [])
 })
 
 test('invalid arguments are rejected before any request is sent', async (t) => {
   const run = await commandRunner(t)
   for (const [line, result] of [
-    ['tickets ad ada', /did you mean add\?/],
-    ['tickets add', /needs a name/],
-    ['tickets rotate ada', /takes no name/],
-    ['tickets add ada --expires 30', /such as 12h or 30d/],
-    ['tickets add ada --peers many', /whole number/],
-    ['tickets add ada --info-hash 12', /40 hexadecimal/],
-    ['tickets --sort nmae', /did you mean name\?/],
+    ['passkeys ad ada', /did you mean add\?/],
+    ['passkeys add', /needs a name/],
+    ['passkeys rotate ada', /takes no name/],
+    ['passkeys add ada --expires 30', /such as 12h or 30d/],
+    ['passkeys add ada --peers many', /whole number/],
+    ['passkeys add ada --info-hash 12', /40 hexadecimal/],
+    ['passkeys --sort nmae', /did you mean name\?/],
     ['token add ada --role admn', /did you mean admin\?/],
     ['keys add', /needs a name/],
   ] as const) {
@@ -59,15 +59,15 @@ test('invalid arguments are rejected before any request is sent', async (t) => {
     assert.match(err, result)
     assert.equal(code, 64, line)
   }
-  assert.deepEqual(JSON.parse((await run('tickets --json')).out), [])
+  assert.deepEqual(JSON.parse((await run('passkeys --json')).out), [])
 })
 
 test('a token is limited to its role, and the error names the required role', async (t) => {
   const run = await commandRunner(t)
   const { out: token } = await run('token add ada --role operator')
   assert.match(token, /^skep_[\w-]{43}\n$/)
-  assert.equal((await run('settings set tickets=required', token)).code, 0)
-  assert.match((await run('settings set tickets=required', token)).err, /nobody is served now/)
+  assert.equal((await run('settings set passkeys=required', token)).code, 0)
+  assert.match((await run('settings set passkeys=required', token)).err, /nobody is served now/)
   assert.match(
     (await run('token list', token)).err,
     /needs the role admin, and the token "ada" has the role operator/,
@@ -81,11 +81,11 @@ test('a change sent to a follower is forwarded to the leader', async (t) => {
   const leader = await world(t)
   const raft = { role: Role.FOLLOWER, leaderControlAddress: `127.0.0.1:${leader.port}` }
   const follower = await world(t, { leads: false, status: { raft } })
-  await follower.root.addTicket({ name: 'ada' })
-  assert.equal((await leader.root.listTickets({})).tickets.length, 1)
+  await follower.root.addPasskey({ name: 'ada' })
+  assert.equal((await leader.root.listPasskeys({})).passkeys.length, 1)
   const alone = await world(t, {
     leads: false,
     status: { raft: { ...raft, leaderControlAddress: '127.0.0.1:1' } },
   })
-  await assert.rejects(alone.root.addTicket({ name: 'ada' }), /ask r1/)
+  await assert.rejects(alone.root.addPasskey({ name: 'ada' }), /ask r1/)
 })

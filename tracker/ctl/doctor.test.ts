@@ -60,7 +60,7 @@ test('checks connection tracking, MTU, clock source and disk sync time', () => {
       ['eth0', 1500],
       ['tun0', 1200],
     ]).mend,
-    /--udp-answer-bytes 1152/,
+    /--udp-max-response-size 1152/,
   )
   assert.equal(clockFinding('tsc\n', 2026).verdict, 'good')
   assert.equal(clockFinding('hpet\n', 2026).verdict, 'fair')

@@ -20,7 +20,7 @@ import { findingsTable } from './table.ts'
 export const DOCTOR_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'doctor',
-    summary: 'Look for what is wrong: on this machine and in the replica.',
+    summary: 'Check this machine and the replica for problems.',
     offline: () => true,
     run: doctor,
   },

@@ -16,15 +16,15 @@ const ACTIONS = ['list', 'add', 'revoke'] as const
 export const KEYS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'keys',
-    summary: 'Keys by which agents sign what they ask of a private tracker: list, add, revoke.',
+    summary: 'Manage the client keys with which agents sign requests to a private tracker.',
     words: [
-      ['[action]', 'list; add or revoke NAME', 'list'],
-      ['[name]', 'of the agent, at most 32 bytes'],
+      ['[action]', 'list, add NAME or revoke NAME', 'list'],
+      ['[name]', 'name of the agent, at most 32 bytes'],
     ],
     options: [EXPIRES],
     examples: [
-      ['skep ctl keys add seedbox > seedbox.key', 'for skep agent --client-key-file seedbox.key'],
-      ['skep ctl keys revoke seedbox', 'it is taken for nobody from now on'],
+      ['skep ctl keys add seedbox > seedbox.key', 'create a key for skep agent --client-key-file'],
+      ['skep ctl keys revoke seedbox', 'reject the key from now on'],
     ],
     run: keys,
   },
@@ -56,9 +56,9 @@ async function keys(context: CtlContext, action = 'list', name?: string): Promis
 
 const rowOf = (key: Key): string[] => [harmless(key.name), expiryText(key.expiresAt), seenText(key)]
 
-const jsonOf = ({ name, expiresAt, madeAt, seenSecondsAgo }: Key): object => ({
+const jsonOf = ({ name, expiresAt, createdAt, seenSecondsAgo }: Key): object => ({
   name,
   expiresAt: isoTime(expiresAt),
-  madeAt: isoTime(madeAt),
+  createdAt: isoTime(createdAt),
   seenSecondsAgo: seenSecondsAgo === undefined ? null : Number(seenSecondsAgo),
 })

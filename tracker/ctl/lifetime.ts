@@ -3,7 +3,7 @@
 import { UsageError } from '@skep/cli/command.ts'
 import { parseMilliseconds, showMilliseconds } from '@skep/cli/values.ts'
 
-export const EXPIRES = ['--expires <duration>', 'add: it ends after this, such as 30d or 12h.'] as const
+export const EXPIRES = ['--expires <duration>', 'For add: lifetime, such as 30d or 12h.'] as const
 
 const DAY_MS = 86_400_000
 /** Maximum lifetime. The cluster's 32-bit timestamps end in 2106. */

@@ -90,8 +90,8 @@ export function mtuFinding(interfaces: readonly (readonly [string, number])[]): 
   const all = (some: typeof interfaces): string => some.map(([name, mtu]) => `${name} ${mtu}`).join(', ')
   if (small.length === 0) return good(`MTU of the interfaces: ${all(interfaces)}`)
   return fair(
-    `small MTU: ${all(small)}: answers of --udp-answer-bytes (1200 by default) are cut into pieces`,
-    `--udp-answer-bytes ${Math.max(512, Math.min(...small.map(([, mtu]) => mtu)) - 48)}, or a larger MTU`,
+    `small MTU: ${all(small)}: answers of --udp-max-response-size (1200 by default) are cut into pieces`,
+    `--udp-max-response-size ${Math.max(512, Math.min(...small.map(([, mtu]) => mtu)) - 48)}, or a larger MTU`,
   )
 }
 

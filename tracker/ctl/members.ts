@@ -12,55 +12,55 @@ import type { CtlContext, CtlSubcommand } from './asked.ts'
 import { membersTable, toJson } from './table.ts'
 
 export const MEMBERS_CALLS: readonly CtlSubcommand[] = [
-  { name: 'members', summary: 'Who is in the cluster, votes, leads and lags.', run: members },
+  { name: 'members', summary: 'List the members with their roles and replication lag.', run: members },
   {
     name: 'add',
-    summary: 'How a further replica joins: what to type on its machine.',
-    words: [['[name]', 'of the new replica', '']],
+    summary: 'Print the command that joins a new replica to the cluster.',
+    words: [['[name]', 'name of the new replica', '']],
     run: add,
   },
   {
     name: 'promote',
-    summary: 'Let learners vote.',
-    words: [['<member...>', 'names or IDs; two at once where one would leave an even number of voters']],
+    summary: 'Promote learners to voters.',
+    words: [['<member...>', 'names or IDs; give two to keep the number of voters odd']],
     run: promote,
   },
   {
     name: 'demote',
-    summary: 'Let voters learn only.',
+    summary: 'Demote voters to learners.',
     words: [['<member...>', 'names or IDs']],
     run: demote,
   },
   {
     name: 'remove',
-    summary: 'Take a member out of the cluster, for good.',
+    summary: 'Permanently remove a member from the cluster.',
     words: [['<member>', 'name or ID']],
     run: remove,
   },
   {
     name: 'transfer',
-    summary: 'Let another member lead.',
-    words: [['[member]', 'name or ID; nobody named: whoever is best']],
+    summary: 'Transfer leadership to another voter.',
+    words: [['[member]', 'name or ID; default: the best candidate']],
     run: transfer,
   },
   {
     name: 'events',
-    summary: 'Elections, transfers, joins and removals, oldest first.',
-    options: [['--watch', 'Go on with what happens, until Ctrl-C.']],
+    summary: 'List elections, transfers, joins and removals, oldest first.',
+    options: [['--watch', 'Keep printing new events until Ctrl-C.']],
     run: events,
   },
   {
     name: 'fault',
-    summary: 'Disturb what this replica says to another, or the replica itself (--allow-faults).',
-    words: [['[member]', 'name or ID of the other one']],
+    summary: 'Inject a network fault, pause or slow disk, for testing. Requires --allow-faults.',
+    words: [['[member]', 'name or ID of the member whose link is affected']],
     options: [
-      ['--cut <out|in|both>', 'No connection that this one dials, that the other dials, or neither.'],
-      ['--delay <duration>', 'All comes so much later.'],
-      ['--loss <share>', 'So many of its Raft messages and keepalives vanish: 0 to 1.'],
-      ['--pause', 'Without a member: this replica stands still.'],
-      ['--slow-disk <duration>', 'Without a member: each write of its log takes so much longer.'],
-      ['--for <duration>', 'It heals by itself after this; default 10s, at most 10m.'],
-      ['--heal', 'End it now.'],
+      ['--cut <out|in|both>', 'Block outgoing connections, incoming connections or both.'],
+      ['--delay <duration>', 'Delay all messages to the member.'],
+      ['--loss <share>', 'Drop this fraction of Raft messages and heartbeats, from 0 to 1.'],
+      ['--pause', 'Pause this replica. Takes no member.'],
+      ['--slow-disk <duration>', 'Delay each log write on this replica. Takes no member.'],
+      ['--for <duration>', 'Duration of the fault. Default: 10s, maximum: 10m.'],
+      ['--heal', 'End the fault now.'],
     ],
     run: fault,
   },
@@ -71,9 +71,9 @@ async function members({ client, json, print }: CtlContext): Promise<undefined> 
   if (json) print(response.raft === undefined ? '{}' : toJson('raft', response.raft))
   else
     print(
-      response.birthAwaits === ''
+      response.bootstrapPendingReason === ''
         ? membersTable(response)
-        : `No member of a cluster yet: ${response.birthAwaits}`,
+        : `No member of a cluster yet: ${response.bootstrapPendingReason}`,
     )
 }
 
@@ -84,14 +84,14 @@ const KEY_FILE = 'network.key'
  * itself, with its own ID.
  */
 async function add({ client, configured, json, print }: CtlContext, name = ''): Promise<number | undefined> {
-  const { raft, birthAwaits } = await client.status({})
+  const { raft, bootstrapPendingReason } = await client.status({})
   const members = raft?.members ?? []
   const join = members.map((m) => m.address).filter((address) => address !== '')
   if (join.length === 0) {
     print(
-      birthAwaits === ''
+      bootstrapPendingReason === ''
         ? 'this replica has no address for others: start it with --initial-members or --join, then others can join it'
-        : `no member of a cluster yet: ${birthAwaits}`,
+        : `no member of a cluster yet: ${bootstrapPendingReason}`,
     )
     return FAILURE
   }

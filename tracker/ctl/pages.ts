@@ -1,13 +1,13 @@
 // Fetches all pages of the control API's paginated lists.
 
-import type { Key, Ticket } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { Key, Passkey } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { ClusterClient } from './client.ts'
 
 /** Returns all passkeys, sorted by name. */
-export const allPasskeys = (client: ClusterClient): Promise<Ticket[]> =>
+export const allPasskeys = (client: ClusterClient): Promise<Passkey[]> =>
   fetchAllPages(async (pageToken) => {
-    const { tickets, nextPageToken } = await client.listTickets({ pageToken })
-    return [tickets, nextPageToken]
+    const { passkeys, nextPageToken } = await client.listPasskeys({ pageToken })
+    return [passkeys, nextPageToken]
   })
 
 /** Returns all client keys, sorted by name. */

@@ -16,8 +16,8 @@ import type { CtlContext, CtlSubcommand } from './asked.ts'
 export const RECOVER_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'recover',
-    summary: 'Go on from one survivor when the majority is lost for good; the replica must be stopped.',
-    options: [['--force', 'Do it; without this it only says what would be lost.']],
+    summary: 'Rebuild the cluster from one stopped replica after a permanent loss of quorum.',
+    options: [['--force', 'Perform the recovery. Without this flag, only report what would be lost.']],
     keys: ['dataDir', 'logStore'],
     offline: () => true,
     run: (context) => recoverHere(context),

@@ -53,7 +53,7 @@ export async function verifyBackup(
 }
 
 export async function* piecesOf(messages: AsyncIterable<SaveSnapshotResponse>): AsyncGenerator<Uint8Array> {
-  for await (const { piece } of messages) yield piece
+  for await (const { chunk } of messages) yield chunk
 }
 
 export async function restore(context: CtlContext, file: string): Promise<number | undefined> {
@@ -124,12 +124,12 @@ async function replace(
 }
 
 async function* requestsOf(store: Store, replaceClusterId: string) {
-  let sheets = 0
+  let chunkCount = 0
   for (const chunk of restoreChunksOf(store)) {
-    yield { replaceClusterId, sheet: new Uint8Array(chunk.buffer) }
-    sheets++
+    yield { replaceClusterId, chunk: new Uint8Array(chunk.buffer) }
+    chunkCount++
   }
-  yield { replaceClusterId, sheets }
+  yield { replaceClusterId, chunkCount }
 }
 
 function describe({ forgotten, fresh, kept, torrents, first }: Difference): string {

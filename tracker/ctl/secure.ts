@@ -12,7 +12,7 @@ const SYSTEM = 'system'
 
 export const CA_OPTION = [
   '--ca <file>',
-  'Ask by https, and believe this authority, or this very certificate (PEM); system: those that the machine knows.',
+  'Connect with HTTPS and trust this CA or server certificate (PEM). Use "system" for the system CAs.',
 ] as const
 
 /**

@@ -2,12 +2,13 @@
 // arguments use the names and limits of the options that set the initial values.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
+import { ALIASES, currentName, deprecation } from '@skep/cli/aliases.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import { optionValue } from '@skep/cli/layers.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
 import {
   type ChangeSettingsRequestSchema,
-  TicketMode,
+  PasskeyMode,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { counted } from '@skep/wire/words.ts'
 import { OPTIONS } from '../config/options.ts'
@@ -20,10 +21,10 @@ import { settingsTable, toJson } from './table.ts'
 export const SETTINGS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'settings',
-    summary: 'The replicated settings: get, or set name=value ...',
+    summary: 'Show or change the cluster settings.',
     words: [
       ['[action]', 'get or set', 'get'],
-      ['[name=value...]', 'such as interval=20m numwant-max=100 tickets=required'],
+      ['[name=value...]', 'such as interval=20m numwant-max=100 passkeys=required'],
     ],
     run: settings,
   },
@@ -35,10 +36,10 @@ const SETTINGS = {
   'interval-max': 'intervalMaxSeconds',
   'numwant-default': 'numwantDefault',
   'numwant-max': 'numwantMax',
-  'allow-private': 'allowPrivate',
+  'allow-private-ips': 'allowPrivate',
   publish: 'publish',
   lsd: 'lsd',
-  tickets: 'tickets',
+  passkeys: 'passkeys',
 } as const
 
 const SETTING_NAMES = Object.keys(SETTINGS) as readonly (keyof typeof SETTINGS)[]
@@ -54,34 +55,39 @@ async function settings(
     throw new UsageError('settings set needs name=value, such as interval=20m')
   if (action === 'get' && words.length > 0) throw new UsageError('settings get takes nothing more')
   const { settings: current } =
-    action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(words))
+    action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(words, note))
   print(json ? toJson('settings', current!) : settingsTable(current!))
-  if (action === 'get' || current?.tickets !== TicketMode.REQUIRED) return
-  const tickets = await allPasskeys(client)
+  if (action === 'get' || current?.passkeys !== PasskeyMode.REQUIRED) return
+  const passkeys = await allPasskeys(client)
   const keys = await allKeys(client)
   note(
-    tickets.length === 0
-      ? `nobody is served now but ${counted(keys.length, 'agent')} with a key, since there is no ticket yet: ` +
-          'skep ctl tickets add NAME makes one'
-      : `whoever has none of ${counted(tickets.length, 'ticket')} and ${counted(keys.length, 'key')} is refused from now on`,
+    passkeys.length === 0
+      ? `nobody is served now but ${counted(keys.length, 'agent')} with a key, since there is no passkey yet: ` +
+          'skep ctl passkeys add NAME makes one'
+      : `whoever has none of ${counted(passkeys.length, 'passkey')} and ${counted(keys.length, 'key')} is refused from now on`,
   )
 }
 
 /** Parses `name=value` arguments. Throws `UsageError` for an unknown name or an out-of-range value. */
-function parseSettings(words: readonly string[]): MessageInitShape<typeof ChangeSettingsRequestSchema> {
+function parseSettings(
+  words: readonly string[],
+  warn: CtlContext['note'],
+): MessageInitShape<typeof ChangeSettingsRequestSchema> {
   const change: Record<string, unknown> = {}
   for (const word of words) {
     const equals = word.indexOf('=')
-    const name = equals < 0 ? word : word.slice(0, equals)
+    const given = equals < 0 ? word : word.slice(0, equals)
+    const name = currentName(ALIASES.tracker.options, given)
     const key = SETTINGS[name as keyof typeof SETTINGS]
     if (key === undefined)
       throw new UsageError(
         `${name} is no setting of the cluster${suggestion(name, SETTING_NAMES)}: ${SETTING_NAMES.join(', ')}`,
       )
+    if (name !== given) warn(deprecation(`the setting ${given}`, name))
     if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${OPTIONS[key].type.limits}`)
     const value = optionValue(TABLE, key, word.slice(equals + 1))
     if (value === undefined) throw new UsageError(`${word}: ${name} must be ${OPTIONS[key].type.limits}`)
-    change[key] = settingApiValue(key, value)
+    change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingApiValue(key, value)
   }
   return change
 }

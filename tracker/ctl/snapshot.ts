@@ -24,14 +24,20 @@ import { toJson } from './table.ts'
 export const SNAPSHOT_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'snapshot',
-    summary: 'Take a snapshot, save it as a file, bring one back.',
+    summary: 'Take a snapshot, or save, check or restore a backup.',
     words: [
-      ['[action]', 'take: now, and cut the log; save, check or restore a file', 'take'],
-      ['[file]', 'restore: into the running cluster, or, where --data-dir is empty, as a new one there'],
+      ['[action]', 'take (snapshot now and compact the log), save FILE, check FILE or restore FILE', 'take'],
+      [
+        '[file]',
+        'backup file; restore loads it into the running cluster, or creates a new cluster if --data-dir is empty',
+      ],
     ],
     options: [
-      ['--dry-run', 'restore: only say what the running cluster would forget, and what comes.'],
-      ['--yes-replace <id>', 'restore: the swarms of the running cluster with this ID give way.'],
+      ['--dry-run', 'For restore: only report what would be replaced.'],
+      [
+        '--yes-replace <id>',
+        'For restore: confirm replacing all swarms of the running cluster with this ID.',
+      ],
     ],
     keys: [...KEYS, 'logStore', 'name', 'replicaAddress'],
     offline: ([action]) => action === 'check' || action === 'restore',

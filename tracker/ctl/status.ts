@@ -6,8 +6,8 @@ import { statusTable, toJson } from './table.ts'
 export const STATUS_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'status',
-    summary: 'How the replica stands.',
-    options: [['--watch', 'Again each second, until Ctrl-C.']],
+    summary: 'Show the status of the replica.',
+    options: [['--watch', 'Refresh every second until Ctrl-C.']],
     run: status,
   },
 ]

@@ -10,27 +10,30 @@ import type { CtlContext, CtlSubcommand } from './asked.ts'
 export const STOP_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'drain',
-    summary: 'Lead no more, be not ready, and answer on: before a stop.',
+    summary: 'Prepare for shutdown: transfer leadership, fail readiness, keep serving.',
     options: [
-      ['--for <duration>', 'Come back after this; default 5s.'],
-      ['--undo', 'Take part like the others again.'],
+      ['--for <duration>', 'How long to wait before the command returns. Default: 5s.'],
+      ['--undo', 'Cancel the drain.'],
     ],
     run: drain,
   },
   {
     name: 'stop',
-    summary: 'Stop the replica cleanly.',
+    summary: 'Shut down the replica cleanly.',
     options: [
-      ['--drain', 'Before that, drain it.'],
-      ['--for <duration>', 'With --drain: for so long; default 5s.'],
-      ['--purge', 'Delete its log and snapshots afterwards.'],
-      ['--stay', 'Keep its control API, probes and page, so that it can be started again.'],
+      ['--drain', 'Drain the replica first.'],
+      ['--for <duration>', 'With --drain: how long to drain. Default: 5s.'],
+      ['--purge', 'Delete the log and snapshots after stopping.'],
+      [
+        '--standby',
+        'Keep the control API, probes and web UI running, so that skep ctl start can restart the replica.',
+      ],
     ],
     run: stop,
   },
   {
     name: 'start',
-    summary: 'Start a replica again that was stopped with --stay.',
+    summary: 'Restart a replica that was stopped with --standby.',
     run: start,
   },
 ]
@@ -59,8 +62,8 @@ async function stop(context: CtlContext): Promise<undefined> {
     const { message } = await client.drain({ forMs: durationOf(options.for ?? DEFAULT_DRAIN) })
     if (!json) print(message)
   }
-  const keepControl = options.stay === true
-  if (keepControl && options.purge === true) throw new UsageError('--stay and --purge do not go together')
+  const keepControl = options.standby === true
+  if (keepControl && options.purge === true) throw new UsageError('--standby and --purge do not go together')
   await client.stop({ purge: options.purge === true, keepControl })
   print(json ? '{}' : keepControl ? 'the replica stops; skep ctl start starts it again' : 'the replica stops')
 }

@@ -3,10 +3,11 @@
 import { type JsonValue, toJson as messageToJson } from '@bufbuild/protobuf'
 import { showMilliseconds } from '@skep/cli/values.ts'
 import {
-  AllowPrivate,
+  AllowPrivateIps,
   ChangeAccessResponseSchema,
   EventsResponseSchema,
   type Member,
+  PasskeyMode,
   Publishers,
   RaftSchema,
   Role,
@@ -16,7 +17,6 @@ import {
   State,
   type StatusResponse,
   StatusResponseSchema,
-  TicketMode,
   TopResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { counted, rounded, size } from '@skep/wire/words.ts'
@@ -59,11 +59,11 @@ export function statusTable({
   warnings,
   notReady,
   draining,
-  birthAwaits,
+  bootstrapPendingReason,
   udpPort,
   httpPort,
   httpsOnly,
-  tickets,
+  passkeys,
 }: StatusResponse): string {
   const share = (used = 0n, capacity = 0n): string => `${number(used)} of ${number(capacity)}`
   const rows: [string, string][] = [
@@ -76,7 +76,7 @@ export function statusTable({
     ...warnings.map((warning): [string, string] => ['warning', warning]),
   ]
   // Before bootstrap there is no Raft or table state to show.
-  if (birthAwaits !== '') return table(rows)
+  if (bootstrapPendingReason !== '') return table(rows)
   rows.push(
     [
       'raft',
@@ -86,10 +86,13 @@ export function statusTable({
       'log',
       `applied ${raft?.appliedIndex}, committed ${raft?.commitIndex}, last ${raft?.lastIndex}; ${size(disk?.logBytes ?? 0n)}, snapshot at ${disk?.snapshotIndex}`,
     ],
-    ['level', `${raft?.level}${raft?.levelAwaits ? `; it will be raised: ${raft.levelAwaits}` : ''}`],
-    ...(tickets === TicketMode.UNSPECIFIED
+    [
+      'level',
+      `${raft?.clusterVersion}${raft?.clusterVersionPendingReason ? `; it will be raised: ${raft.clusterVersionPendingReason}` : ''}`,
+    ],
+    ...(passkeys === PasskeyMode.UNSPECIFIED
       ? []
-      : [['tickets', PASSKEY_MODES[tickets] ?? '?'] as [string, string]]),
+      : [['passkeys', PASSKEY_MODES[passkeys] ?? '?'] as [string, string]]),
     ['disk', `${size(disk?.freeBytes ?? 0n)} free${disk?.full ? ', FULL: changes are refused' : ''}`],
     ['torrents', share(swarm?.torrents, swarm?.torrentsCapacity)],
     [
@@ -98,7 +101,7 @@ export function statusTable({
     ],
     [
       'answers',
-      `${number(load?.answers ?? 0n)}, now ${rounded(load?.answersPerSecond ?? 0)} a second; interval ${showMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
+      `${number(load?.responses ?? 0n)}, now ${rounded(load?.responsesPerSecond ?? 0)} a second; interval ${showMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
     ],
     ...(raft?.members ?? []).map((member): [string, string] => [
       'member',
@@ -110,9 +113,9 @@ export function statusTable({
 }
 
 const PASSKEY_MODES: Readonly<Record<number, string>> = {
-  [TicketMode.OFF]: 'off: whoever asks is served',
-  [TicketMode.OPTIONAL]: 'optional: whoever asks is served, and who has a ticket is counted',
-  [TicketMode.REQUIRED]: 'required: only who has a ticket, or signs with a key, is served',
+  [PasskeyMode.OFF]: 'off: whoever asks is served',
+  [PasskeyMode.OPTIONAL]: 'optional: whoever asks is served, and who has a passkey is counted',
+  [PasskeyMode.REQUIRED]: 'required: only who has a passkey, or signs with a key, is served',
 }
 
 /** Formats a member's short ID (`--id`), or returns '' if it has none. */
@@ -153,7 +156,7 @@ const HEAD = [
 
 /** Formats the members as seen by one replica. `-` marks values that only the leader knows. */
 export function membersTable({ raft, warnings }: StatusResponse): string {
-  const { members = [], leaderId = 0n, transfers = [], awaits = '' } = raft ?? {}
+  const { members = [], leaderId = 0n, transfers = [], pendingReason = '' } = raft ?? {}
   const leads = members.some((m) => m.self && m.id === leaderId)
   // Followers have no direct contact with each other.
   const heard = (m: Member): string =>
@@ -180,7 +183,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
       .map((m) => `${m.name} (member ${m.id}) replaces member ${m.replaces} once it has caught up.`),
     ...(leaderId === 0n ? ['Nobody leads at the moment.'] : []),
     ...(raft?.joint ? ['Members are being changed: a joint change is not through yet.'] : []),
-    ...(awaits === '' ? [] : [`Next: ${awaits}`]),
+    ...(pendingReason === '' ? [] : [`Next: ${pendingReason}`]),
     ...transfers.map(
       (t) =>
         `The state goes ${t.outgoing ? 'to' : 'here from'} ${name(t.memberId)}: ${share(t.bytes, t.totalBytes)}, ` +
@@ -215,10 +218,10 @@ export function settingsTable(settings: Settings): string {
     ['interval-max', showMilliseconds(settings.intervalMaxSeconds * 1000)],
     ['numwant-default', String(settings.numwantDefault)],
     ['numwant-max', String(settings.numwantMax)],
-    ['allow-private', AllowPrivate[settings.allowPrivate].toLowerCase()],
+    ['allow-private-ips', AllowPrivateIps[settings.allowPrivateIps].toLowerCase()],
     ['publish', Publishers[settings.publish].toLowerCase()],
     ['lsd', settings.lsd ? 'on' : 'off'],
-    ['tickets', TicketMode[settings.tickets]?.toLowerCase() ?? '-'],
+    ['passkeys', PasskeyMode[settings.passkeys]?.toLowerCase() ?? '-'],
   ])
 }
 

@@ -24,17 +24,27 @@ const ACTIONS = [...Object.keys(DERIVED_TOKENS), 'list', 'add', 'revoke']
 export const TOKEN_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'token',
-    summary: 'Tokens of the control API: those of the network key, and those with a role of their own.',
+    summary: 'Print or manage control API tokens.',
     words: [
-      ['[action]', 'read: lists of swarms alone; control: everything; list; add or revoke NAME', 'read'],
-      ['[name]', 'of whom or what the token is for, at most 32 bytes'],
+      [
+        '[action]',
+        'read (print a token for swarm lists only), control (print an admin token), list, add NAME or revoke NAME',
+        'read',
+      ],
+      ['[name]', 'name of the token, at most 32 bytes'],
     ],
-    options: [['--role <reader|operator|admin>', 'add: what it allows; default reader.'], EXPIRES],
+    options: [
+      ['--role <reader|operator|admin>', 'For add: the role of the token. Default: reader.'],
+      EXPIRES,
+    ],
     examples: [
-      ['skep ctl token add grafana > grafana.token', 'one that only looks'],
-      ['skep ctl token add ada --role operator --expires 30d', 'settings, tickets, snapshots, draining'],
-      ['skep ctl status --token-file ada.token', 'asks with it'],
-      ['skep ctl token revoke ada', 'and what it has opened ends'],
+      ['skep ctl token add grafana > grafana.token', 'create a read-only token'],
+      [
+        'skep ctl token add ada --role operator --expires 30d',
+        'allow settings, passkeys, snapshots and draining',
+      ],
+      ['skep ctl status --token-file ada.token', 'use a token'],
+      ['skep ctl token revoke ada', 'revoke a token and close its connections'],
     ],
     offline: ([action = 'read']) => action in DERIVED_TOKENS,
     run: token,
@@ -85,16 +95,16 @@ function roleOf(given: unknown = 'reader'): TokenRole {
 
 const roleName = (role: TokenRole): Role | '?' => ROLES.find((each) => TOKEN_ROLES[each] === role) ?? '?'
 
-const rowOf = ({ name, role, expiresAt, madeAt }: Token): string[] => [
+const rowOf = ({ name, role, expiresAt, createdAt }: Token): string[] => [
   harmless(name),
   roleName(role),
   expiryText(expiresAt),
-  isoTime(madeAt)!.slice(0, 10),
+  isoTime(createdAt)!.slice(0, 10),
 ]
 
-const jsonOf = ({ name, role, expiresAt, madeAt }: Token): object => ({
+const jsonOf = ({ name, role, expiresAt, createdAt }: Token): object => ({
   name,
   role: roleName(role),
   expiresAt: isoTime(expiresAt),
-  madeAt: isoTime(madeAt),
+  createdAt: isoTime(createdAt),
 })

@@ -2,15 +2,15 @@
 // only the queried replica.
 
 import { setTimeout as wait } from 'node:timers/promises'
-import { Fate, type Talker, type TopResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Action, type Talker, type TopResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { CtlContext, CtlSubcommand } from './asked.ts'
 import { toJson } from './table.ts'
 
 export const TOP_CALLS: readonly CtlSubcommand[] = [
   {
     name: 'top',
-    summary: 'Who asks the replica most now, and for which torrents; again each second, until Ctrl-C.',
-    options: [['--once', 'Only once.']],
+    summary: 'Show the busiest networks and torrents, refreshed every second until Ctrl-C.',
+    options: [['--once', 'Print once and exit.']],
     run: top,
   },
 ]
@@ -18,11 +18,11 @@ export const TOP_CALLS: readonly CtlSubcommand[] = [
 const REFRESH_MS = 1000
 const NAMED_SHOWN = 20
 
-const ACTION_LABELS: Readonly<Record<Fate, string>> = {
-  [Fate.UNSPECIFIED]: '',
-  [Fate.SERVED]: '',
-  [Fate.HELD]: 'held to a share',
-  [Fate.DENIED]: 'denied',
+const ACTION_LABELS: Readonly<Record<Action, string>> = {
+  [Action.UNSPECIFIED]: '',
+  [Action.SERVED]: '',
+  [Action.RATE_LIMITED]: 'held to a share',
+  [Action.DENIED]: 'denied',
 }
 
 async function top({ client, json, options, print }: CtlContext): Promise<undefined> {
@@ -37,9 +37,9 @@ async function top({ client, json, options, print }: CtlContext): Promise<undefi
 
 export function topTable({ networks, torrents, named }: TopResponse): string {
   const rows = (talkers: readonly Talker[], width: number): string[] =>
-    talkers.map(({ name, perSecond, share, fate }) => {
+    talkers.map(({ name, perSecond, share, action }) => {
       const rate = perSecond < 10 ? perSecond.toFixed(1) : Math.round(perSecond).toLocaleString('en')
-      return `${name.padEnd(width)}${rate.padStart(10)}${`${(share * 100).toFixed(1)} %`.padStart(9)}  ${ACTION_LABELS[fate]}`.trimEnd()
+      return `${name.padEnd(width)}${rate.padStart(10)}${`${(share * 100).toFixed(1)} %`.padStart(9)}  ${ACTION_LABELS[action]}`.trimEnd()
     })
   const none = ['nobody asks']
   return [

@@ -148,12 +148,12 @@ const INVALID_REQUESTS: readonly (readonly [string, string, unknown, RegExp])[] 
 ]
 for (const [name, method, body, pattern] of INVALID_REQUESTS)
   test(`rejects with invalid_argument and stores nothing: ${name}`, async () => {
-    const before = front.counters().answered
+    const before = front.counters().responses
     const { status, answer } = await json(method, body)
     assert.equal(status, 400)
     assert.equal(answer.code, 'invalid_argument')
     assert.match(answer.message, pattern)
-    assert.equal(front.counters().answered, before)
+    assert.equal(front.counters().responses, before)
   })
 
 test('accepts 256 info_hashes in one scrape', async () => {
@@ -186,7 +186,7 @@ test('a client deadline ends the call, but the change may still be applied', asy
   await assert.rejects(client.announce(said, { timeoutMs: 50 }), { code: Code.DeadlineExceeded })
   replica.outcome = 1
   replica.turn()
-  await until(() => front.counters().parkedNow === 0)
+  await until(() => front.counters().pendingNow === 0)
   const { swarms } = await client.scrape({ infoHashes: [hash(5)] })
   assert.equal(swarms[0]!.leechers, 1)
 })

@@ -68,26 +68,26 @@ export class Calls {
 
   constructor(options: CallsOptions) {
     this.o = options
-    const announce = async (said: RpcAnnounce, ticket: string, context: HandlerContext) =>
+    const announce = async (said: RpcAnnounce, passkey: string, context: HandlerContext) =>
       (
-        await this.dispatch(ANNOUNCE, new MessageCodec(said, [], credentialOf(ticket, context)), context)
+        await this.dispatch(ANNOUNCE, new MessageCodec(said, [], credentialOf(passkey, context)), context)
       ).announce()
     this.service = new Service((router) => {
       router.rpc(Tracker.method.announce, async (request, context) => {
-        const answer = await announce(announceOf(request), request.ticket, context)
+        const answer = await announce(announceOf(request), request.passkey, context)
         if (request.peerName !== '')
           options.named?.note(request.peerName, answer.externalAddress!, monotonicMs())
         return answer
       })
-      router.rpc(Tracker.method.scrape, async ({ infoHashes, ticket }, context) => {
-        const credential = credentialOf(ticket, context)
+      router.rpc(Tracker.method.scrape, async ({ infoHashes, passkey }, context) => {
+        const credential = credentialOf(passkey, context)
         const form = new MessageCodec(null, infoHashes as Uint8Array<ArrayBuffer>[], credential)
         return (await this.dispatch(SCRAPE, form, context)).scrape()
       })
       router.rpc(Tracker.method.publish, (request, context) => {
         const { values } = context
         return options.publisher.answer(request, values.get(CLIENT_ADDRESS), values.get(PERMISSION), (said) =>
-          announce(said, request.ticket, context),
+          announce(said, request.passkey, context),
         )
       })
       // Only unauthorized calls reach these handlers. Another thread serves the authorized ones.
@@ -168,8 +168,8 @@ export class Calls {
   }
 }
 
-const credentialOf = (ticket: string, { values }: HandlerContext): Credential => ({
-  ...{ ticket, signed: values.get(SIGNED) },
+const credentialOf = (passkey: string, { values }: HandlerContext): Credential => ({
+  ...{ passkey, signed: values.get(SIGNED) },
 })
 
 /** Returns the signature fields of a call, or null if it is not signed. */

@@ -116,7 +116,7 @@ test('returns 503 to an address over its connection limit and serves other addre
   await until(() => front.counters().connectionsNow === 16)
   const overLimit = await failure(port, `/announce?${query(1)}`, {}, 503)
   assert.match(overLimit.reason, /too many connections from your address/)
-  assert.equal(front.counters().connectionsCrowded, 1)
+  assert.equal(front.counters().connectionsOverIpLimit, 1)
   assert.equal((await get(port, '/livez', { host: '::1' })).status, 200)
   for (const socket of open) socket.destroy()
 })
@@ -135,8 +135,8 @@ test('stops reading pipelined requests while an announce awaits commit, then res
   const flood = line(`/scrape?${scrapeQuery([hash(1)])}`).repeat(3000)
   const last = line('/livez', 'Connection: close\r\n')
   const responses = raw(port, [line(`/announce?${query(1)}`), flood + last])
-  await until(() => front.counters().parkedNow === 1)
-  assert.equal(front.counters().answered, 0)
+  await until(() => front.counters().pendingNow === 1)
+  assert.equal(front.counters().responses, 0)
   replica.outcome = APPLIED
   replica.turn()
   assert.equal(statuses(await responses).length, 3002)
@@ -190,12 +190,12 @@ for (const path of ['/', '/stats', '/metrics', '/announce', `/announce?${query(1
     const { close } = floodWithoutReading(port, 4, line(path))
     t.after(close)
     // Once a connection has an unread response, the server stops reading from it.
-    await until(() => (front.counters().clogged ?? 0) >= 4)
+    await until(() => (front.counters().backpressure ?? 0) >= 4)
     const before = front.counters()
     for (let n = 0; n < 20; n++) assert.equal((await get(port, '/livez')).status, 200)
     const after = front.counters()
     assert.deepEqual([after.announces, after.scrapes], [before.announces, before.scrapes])
-    assert.equal(after.overheld, 0)
+    assert.equal(after.bufferLimitExceeded, 0)
     assert((after.pages ?? 0) - (before.pages ?? 0) <= 20 + 4, 'pages only for the one that reads')
   })
 
@@ -207,13 +207,13 @@ test('applies backpressure to a client that does not read, and delivers every re
   const path = many
   const burst = 8
   let sent = 0
-  while (front.counters().clogged === 0) {
+  while (front.counters().backpressure === 0) {
     socket.write(line(path).repeat(burst))
     sent += burst
-    await until(() => front.counters().answered === sent || front.counters().clogged! > 0)
+    await until(() => front.counters().responses === sent || front.counters().backpressure! > 0)
   }
   socket.write(line(path, 'Connection: close\r\n'))
-  assert.equal(front.counters().general, 0)
+  assert.equal(front.counters().slowPath, 0)
   let got = 0
   socket.on('data', (chunk) => {
     got += chunk.length

@@ -300,7 +300,7 @@ export class Connection implements Waiter, ConnectionSource {
     }
     if (head.fault === 0 && isCall(head.path)) return this.handleCall(text, end, head, asker)
     if (owner.webSockets && isWebSocket(head)) return this.upgrade(text.slice(end), head)
-    owner.counts.general++
+    owner.counts.slowPath++
     const answer = owner.general({ ...head, secure: this.secure }, asker, this, now)
     this.closeAfter = head.close
     this.keepAlive = head.keepAlive
@@ -462,7 +462,7 @@ export class Connection implements Waiter, ConnectionSource {
     else socket.write(text, out)
     if (socket.writableLength < UNSENT_BYTES) return
     this.backpressured = true
-    this.owner.counts.clogged++
+    this.owner.counts.backpressure++
     this.pause()
     this.account()
   }
@@ -491,7 +491,7 @@ export class Connection implements Waiter, ConnectionSource {
     const more = bufferedBytes - this.bufferedBytes
     this.bufferedBytes = bufferedBytes
     if (more === 0 || this.owner.hold(more) || more < 0) return
-    this.owner.counts.overheld++
+    this.owner.counts.bufferLimitExceeded++
     this.socket.destroy()
   }
 

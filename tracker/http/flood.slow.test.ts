@@ -64,7 +64,7 @@ for (const [path, headers] of Object.entries({
     const calls = sessions.flatMap((session, i) =>
       Array.from({ length: STREAMS }, (_, n) => call(session, i * STREAMS + n, headers)),
     )
-    await until(() => front.counters().parkedNow === calls.length)
+    await until(() => front.counters().pendingNow === calls.length)
     assert.equal((await get(port, '/livez')).status, 200)
     assert.equal((await announce({ port }, 1)).incomplete, 1)
     replica.outcome = APPLIED
@@ -73,7 +73,7 @@ for (const [path, headers] of Object.entries({
     const leechers = await Promise.all(calls)
     assert.ok(leechers.every((count) => count > 1 && count <= calls.length + 1))
     assert.equal(replica.store.peerCount, calls.length + 1)
-    assert.deepEqual([front.counters().parkedNow, front.counters().callsNow], [0, 0])
+    assert.deepEqual([front.counters().pendingNow, front.counters().callsNow], [0, 0])
     for (const session of sessions) session.destroy()
     await until(() => front.counters().connectionsNow === 0)
   })

@@ -72,7 +72,7 @@ export function handleGeneralRequest(
     return text(405, `${method} is not for this path`, { Allow: route === null ? 'GET, HEAD' : 'GET' })
   if (route !== null) {
     const kind = route.name === 'announce' ? ANNOUNCE : SCRAPE
-    const fullQuery = withPasskey(query, route.ticket)
+    const fullQuery = withPasskey(query, route.passkey)
     const completed = tracker.request(kind, fullQuery, 0, fullQuery.length, asker, waiter, nowMs)
     return { kind: completed ? 'tracker' : 'parked' }
   }

@@ -22,7 +22,7 @@ export type WebSocketShare = {
 /** Takes over upgraded sockets. `rest` holds the bytes that were read after the request head. */
 export type WebSocketHandler = (
   socket: Socket,
-  request: Pick<Head, 'method' | 'path' | 'query' | 'fields'> & { readonly ticket: string | null },
+  request: Pick<Head, 'method' | 'path' | 'query' | 'fields'> & { readonly passkey: string | null },
   rest: Buffer,
   share: WebSocketShare,
 ) => void
@@ -35,7 +35,7 @@ export const isWebSocket = ({ fault, path, fields }: Head): boolean =>
 
 /** Returns the passkey from the path or query of a WebSocket URL, or null if there is none. */
 export const webSocketPasskey = ({ path, query }: Head): string | null =>
-  (matchTrackerRoute(path) ?? matchRelayRoute(path))?.ticket ?? new URLSearchParams(query).get('t')
+  (matchTrackerRoute(path) ?? matchRelayRoute(path))?.passkey ?? new URLSearchParams(query).get('t')
 
 export class UpgradedConnection {
   readonly place: AddressQuota

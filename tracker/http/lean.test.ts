@@ -318,7 +318,7 @@ test('releases all state when a client disconnects during a pending call', async
   session.close()
   replica.outcome = 1
   replica.turn()
-  await until(() => front.counters().parkedNow === 0)
+  await until(() => front.counters().pendingNow === 0)
   assert.deepEqual([front.counters().gone, front.counters().callsNow, replica.store.peerCount], [2, 0, 2])
 })
 
@@ -335,7 +335,7 @@ test('a gRPC deadline ends a pending call as on the slow path, and does not affe
   assert.match(JSON.stringify(timedOut), /"grpc-status":"4"/)
   replica.outcome = 1
   replica.turn()
-  await until(() => front.counters().parkedNow === 0)
+  await until(() => front.counters().pendingNow === 0)
   assert.match(JSON.stringify(await send({ 'grpc-timeout': '1n' })), /"grpc-status":"0"/)
   assert.deepEqual([front.counters().callsNow, replica.store.peerCount], [0, 1])
   session.close()

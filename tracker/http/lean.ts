@@ -31,7 +31,7 @@ export type FastCallRequest = {
   readonly announce: RpcAnnounce | null
   readonly hashes: readonly Uint8Array[]
   /** The passkey, or '' if there is none. */
-  readonly ticket: string
+  readonly passkey: string
 }
 
 /** Matches strings that could be a passkey. */
@@ -111,13 +111,13 @@ function parseJsonAnnounce(text: string): FastCallRequest | null {
   let left: bigint | null = null
   let downloaded: bigint | null = 0n
   let uploaded: bigint | null = 0n
-  let ticket = ''
+  let passkey = ''
   for (const name in fields) {
     const value = fields[name]
     if (name === 'infoHash') infoHash = bytesOf(value)
     else if (name === 'peerId') peerId = bytesOf(value)
     else if (name === 'event') event = EVENTS.get(value)
-    else if (name === 'ticket' && typeof value === 'string' && PASSKEY_PATTERN.test(value)) ticket = value
+    else if (name === 'passkey' && typeof value === 'string' && PASSKEY_PATTERN.test(value)) passkey = value
     else if (name === 'leftBytes') {
       left = amountOf(value)
       if (left === null) return null
@@ -132,14 +132,14 @@ function parseJsonAnnounce(text: string): FastCallRequest | null {
   if (infoHash === null || peerId === null || event === undefined || port > 65535) return null
   if (downloaded === null || uploaded === null) return null
   const said = { port, key, numwant, left, downloaded, uploaded, event }
-  return { announce: { infoHash, peerId, said }, hashes: [], ticket }
+  return { announce: { infoHash, peerId, said }, hashes: [], passkey }
 }
 
 function parseJsonScrape(text: string): FastCallRequest | null {
   const fields = parseSimpleObject(text)
-  const { infoHashes: list, ticket = '', ...others } = fields ?? {}
+  const { infoHashes: list, passkey = '', ...others } = fields ?? {}
   if (!Array.isArray(list) || Object.keys(others).length > 0) return null
-  if (typeof ticket !== 'string' || !PASSKEY_PATTERN.test(ticket)) return null
+  if (typeof passkey !== 'string' || !PASSKEY_PATTERN.test(passkey)) return null
   if (list.length === 0 || list.length > MAX_HASHES) return null
   const hashes: Uint8Array[] = []
   for (const each of list) {
@@ -147,7 +147,7 @@ function parseJsonScrape(text: string): FastCallRequest | null {
     if (bytes === null) return null
     hashes.push(bytes)
   }
-  return { announce: null, hashes, ticket }
+  return { announce: null, hashes, passkey }
 }
 
 /** True if `body` is exactly one uncompressed gRPC message with its 5-byte prefix. */
@@ -180,14 +180,14 @@ export function parseProtoAnnounce(body: Buffer): FastCallRequest | null {
   const numbers: (number | undefined)[] = []
   let infoHash: Uint8Array | null = null
   let peerId: Uint8Array | null = null
-  let ticket = ''
+  let passkey = ''
   for (let at = 5; at < body.length; ) {
     const tag = body[at]!
     const field = tag >> 3
-    if (tag === 82 && ticket === '') {
-      ticket = readPasskey(body, at + 1)
-      if (ticket === '') return null
-      at += 2 + ticket.length
+    if (tag === 82 && passkey === '') {
+      passkey = readPasskey(body, at + 1)
+      if (passkey === '') return null
+      at += 2 + passkey.length
       continue
     }
     if (tag === 10 || tag === 18) {
@@ -212,7 +212,7 @@ export function parseProtoAnnounce(body: Buffer): FastCallRequest | null {
   return {
     announce: { infoHash, peerId, said: { ...said, event: EVENTS_BY_NUMBER[event]! } },
     hashes: [],
-    ticket,
+    passkey,
   }
 }
 
@@ -231,9 +231,9 @@ export function parseProtoScrape(body: Buffer): FastCallRequest | null {
     if (body[at + 1] !== 20 || at + 22 > body.length || hashes.length === MAX_HASHES) return null
     hashes.push(body.subarray(at + 2, at + 22))
   }
-  const ticket = body[at] === 18 && at + 1 < body.length ? readPasskey(body, at + 1) : ''
-  if (ticket !== '') at += 2 + ticket.length
-  return at === body.length && hashes.length > 0 ? { announce: null, hashes, ticket } : null
+  const passkey = body[at] === 18 && at + 1 < body.length ? readPasskey(body, at + 1) : ''
+  if (passkey !== '') at += 2 + passkey.length
+  return at === body.length && hashes.length > 0 ? { announce: null, hashes, passkey } : null
 }
 
 /** Base class of fast-path RPCs. It holds the request and the client, and subclasses encode the response. */
@@ -268,8 +268,8 @@ abstract class FastCall implements RequestCodec, Waiter {
   }
 
   show(credential: PresentedCredential): void {
-    const { ticket } = this.asked
-    if (ticket !== '') credential.ticketIn(ticket, 0, ticket.length)
+    const { passkey } = this.asked
+    if (passkey !== '') credential.passkeyIn(passkey, 0, passkey.length)
   }
 
   abstract announced(

@@ -38,7 +38,7 @@ export type RpcAnnounce = {
 /** The credential that an RPC caller presents. */
 export type Credential = {
   /** The passkey, or '' if there is none. */
-  readonly ticket: string
+  readonly passkey: string
   readonly signed: SignedCall | null
 }
 export type AnnounceMessage = MessageInitShape<typeof AnnounceResponseSchema>
@@ -85,9 +85,9 @@ export class MessageCodec implements RequestCodec, Waiter {
   }
 
   show(presented: PresentedCredential): void {
-    const { ticket, signed } = this.credential
+    const { passkey, signed } = this.credential
     if (signed !== null) presented.signedCall(signed)
-    else if (ticket !== '') presented.ticketIn(ticket, 0, ticket.length)
+    else if (passkey !== '') presented.passkeyIn(passkey, 0, passkey.length)
   }
 
   announced(

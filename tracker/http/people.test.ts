@@ -7,7 +7,7 @@ import { announce, get, setUp } from './client.case.ts'
 
 const BROWSER = 'text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8'
 const figures = {
-  tickets: 'off',
+  passkeys: 'off',
   name: '<r0>',
   role: 'leader',
   members: 3,
@@ -17,7 +17,7 @@ const figures = {
   uptimeSeconds: 90_061,
   warnings: ['the disk is <full> & "done"'],
   log: { bytes: 5_242_880, applied: 9 },
-  udp: { parkedNow: 1, bad_magic: 2 },
+  udp: { pendingNow: 1, bad_magic: 2 },
 }
 let ready = { ok: true, reason: 'serving' }
 const { port } = await setUp(null, { stats: () => figures, ready: () => ready })
@@ -41,10 +41,10 @@ test('the start page shows readiness, statistics and announce URLs', async () =>
   ready = { ok: false, reason: 'no lease <yet>' }
   assert.match((await page('/')).text, /It does not answer.*no lease &#60;yet&#62;/)
   ready = { ok: true, reason: 'serving' }
-  figures.tickets = 'required'
+  figures.passkeys = 'required'
   const { text: closed } = await page('/')
   assert(closed.includes('Ask its owner') && !closed.includes('t.example:6969'))
-  figures.tickets = 'off'
+  figures.passkeys = 'off'
 })
 
 test('/stats returns HTML to browsers and JSON to other clients', async () => {
@@ -54,7 +54,7 @@ test('/stats returns HTML to browsers and JSON to other clients', async () => {
     'the disk is &#60;full&#62; &#38; &#34;done&#34;',
     '&#60;r0&#62;',
     '5.0 MiB',
-    'parked now',
+    'pending now',
     'bad magic',
   ])
     assert(text.includes(part), part)

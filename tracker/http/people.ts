@@ -143,7 +143,7 @@ const PRIVATE_TRACKER_NOTICE = `<p>This tracker is private: each of its users ha
 export function startPage(urls: readonly string[], version: string, ready: Probe, figures: Figures): string {
   const shown = [
     ...['name', 'id', 'role', 'leader', 'members', 'torrents', 'peers', 'seeders', 'leechers'],
-    'answersPerSecond',
+    'responsesPerSecond',
   ]
   const rows = [...shown, 'intervalSeconds', 'uptimeSeconds'].filter((key) => key in figures)
   return page(
@@ -152,7 +152,7 @@ export function startPage(urls: readonly string[], version: string, ready: Probe
 <p>This is a BitTorrent tracker: it tells the members of a swarm of each other. It holds no files.</p>
 ${state(ready)}
 <h2>Announce URLs</h2>
-${figures.tickets === 'required' ? PRIVATE_TRACKER_NOTICE : publicUrlsHtml(urls)}
+${figures.passkeys === 'required' ? PRIVATE_TRACKER_NOTICE : publicUrlsHtml(urls)}
 ${rows.length === 0 ? '' : `<h2>Now</h2>\n${list(rows.map((key) => [key, figures[key]]))}`}
 ${SWARMS}
 ${footer(version)}
@@ -199,7 +199,7 @@ const footer = (version: string): string =>
 const list = (rows: readonly (readonly [string, unknown])[]): string =>
   `<dl>\n${rows.map(([key, value]) => `<div><dt>${escaped(label(key))}</dt><dd>${shown(key, value)}</dd></div>`).join('\n')}\n</dl>`
 
-/** Converts a key to words, for example `answersPerSecond` to "answers per second". */
+/** Converts a key to words, for example `responsesPerSecond` to "responses per second". */
 const keyToWords = (key: string): string =>
   key.replace(/_/g, ' ').replace(/[a-z0-9][A-Z]/g, (c) => `${c[0]} ${c[1]!.toLowerCase()}`)
 

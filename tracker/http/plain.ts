@@ -5,7 +5,7 @@
 // missing Host.
 
 import { SIGNATURE_HEADER } from '@skep/wire/signing.ts'
-import { PASSKEY_LENGTH } from '../credentials/ticket.ts'
+import { PASSKEY_LENGTH } from '../credentials/passkey.ts'
 import { MAX_HEAD_BYTES } from './head.ts'
 import { withPasskey } from './places.ts'
 import { MAX_TARGET_BYTES } from './query.ts'

@@ -203,7 +203,7 @@ export class AnnounceQuery {
         if (text.startsWith('key=', at)) this.key = parseKey(text, at + 4, next)
         break
       case 0x74: // t
-        if (text.startsWith('t=', at)) this.shown.ticketIn(text, at + 2, next)
+        if (text.startsWith('t=', at)) this.shown.passkeyIn(text, at + 2, next)
         break
     }
     return null
@@ -236,7 +236,7 @@ export class ScrapeQuery {
     if (isSigned(text, end)) this.shown.signedQuery('/scrape', text, from, end)
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
-      if (text.startsWith('t=', at)) this.shown.ticketIn(text, at + 2, next)
+      if (text.startsWith('t=', at)) this.shown.passkeyIn(text, at + 2, next)
       let plain = text
       let value = at + 10
       let last = next

@@ -247,7 +247,7 @@ const CASES: readonly Case[] = [
       await client.announce(1)
       replica.outcome = null
       const pending = client.announce(2)
-      await until(() => front.counters().parkedNow === 1)
+      await until(() => front.counters().pendingNow === 1)
       replica.propose(accessEntry(DENY, 'add', 0, hash(1)))
       replica.outcome = APPLIED
       replica.turn()

@@ -131,7 +131,7 @@ test('rejects a pending announce whose torrent gets denied, but still removes a 
   await announce(setup, 1, overrides)
   replica.outcome = null
   const pending = failure(port, `/announce?${query(2, overrides)}`)
-  await until(() => front.counters().parkedNow === 1)
+  await until(() => front.counters().pendingNow === 1)
   replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
   replica.outcome = APPLIED
   replica.turn()
@@ -146,7 +146,7 @@ test('commits every announce with an event, because the local table may be behin
   for (const event of ['stopped', 'started', 'started', 'completed', 'completed'] as const)
     await announce(setup, 1, { event, left: event === 'completed' ? 0 : 1 })
   await announce(setup, 1, { event: '', left: 0 })
-  assert.equal(setup.front.counters().parked, 5)
+  assert.equal(setup.front.counters().pending, 5)
   assert.deepEqual([setup.replica.store.counter('joins'), setup.replica.store.counter('completions')], [1, 1])
 })
 
@@ -237,10 +237,10 @@ test('times out a pending change and frees its slot when the outcome arrives', a
   replica.outcome = null
   assert.equal((await get(port, `/announce?${query(1)}`)).status, 503)
   assert.match((await failure(port, `/announce?${query(2)}`, {}, 503)).reason, /busy/)
-  assert.deepEqual([front.counters().parkedLate, front.counters().parkedFull], [1, 1])
+  assert.deepEqual([front.counters().pendingTimedOut, front.counters().pendingFull], [1, 1])
   replica.outcome = APPLIED
   replica.turn()
-  await until(() => front.counters().parkedNow === 0)
+  await until(() => front.counters().pendingNow === 0)
   assert.deepEqual(ports(await announce({ port }, 2)), [7001])
 })
 
@@ -278,7 +278,7 @@ test('applies a pending change after its client disconnects', async (t) => {
   replica.outcome = null
   const socket = connect(port, '127.0.0.1')
   socket.write(`GET /announce?${query(1)} HTTP/1.1\r\nHost: t\r\n\r\n`)
-  await until(() => front.counters().parkedNow === 1)
+  await until(() => front.counters().pendingNow === 1)
   socket.resetAndDestroy()
   await until(() => front.counters().connectionsNow === 0)
   replica.outcome = APPLIED
@@ -291,7 +291,7 @@ test('on shutdown, completes pending requests and rejects new ones', async (t) =
   const { replica, port, front } = await setUp(t)
   replica.outcome = null
   const parked = announce({ port }, 1)
-  await until(() => front.counters().parkedNow === 1)
+  await until(() => front.counters().pendingNow === 1)
   const kept = connect(port, '127.0.0.1')
   await until(() => front.counters().connectionsNow === 2)
   const stopped = front.stop()

@@ -292,7 +292,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
 
   /** Responds with 503 to a connection over its address's limit. */
   private rejectOverLimit(socket: Socket): void {
-    this.counts.connectionsCrowded++
+    this.counts.connectionsOverIpLimit++
     socket.on('error', () => {})
     if (this.rejecting >= MAX_REJECTING) {
       socket.destroy()
@@ -364,7 +364,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     } else if (own !== null && own.open > own.most) this.rejectOverLimit(socket)
     else {
       this.counts.webSockets++
-      const request = { ...head, ticket: webSocketPasskey(head) }
+      const request = { ...head, passkey: webSocketPasskey(head) }
       const share = this.shareOf(own ?? place, client ?? asker)
       this.options.webSockets!(socket, request, Buffer.from(rest, 'latin1'), share)
     }
@@ -489,7 +489,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       ...this.counts,
       connectionsNow: this.connections.size,
       callsNow: this.calls.now,
-      parkedNow: this.tracker.pending.size,
+      pendingNow: this.tracker.pending.size,
       waitingNow: this.tracker.waitingNow,
     }
   }

@@ -17,6 +17,7 @@ import type { UniversalHandler } from '@connectrpc/connect/protocol'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import type { ClientAddress } from './address.ts'
+import { acceptDeprecatedNames } from './aliases.ts'
 
 /** Path prefix of the Tracker service's RPCs. */
 export const TRACKER_RPC_PREFIX = `/${Tracker.typeName}/`
@@ -73,6 +74,7 @@ export class Service {
       jsonOptions: { ignoreUnknownFields: false, alwaysEmitImplicit: true },
     })
     routes(router)
+    acceptDeprecatedNames(router)
     for (const handler of router.handlers) this.handlers.set(handler.requestPath, handler)
   }
 

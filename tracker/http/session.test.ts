@@ -86,7 +86,7 @@ test('advertises a limit of 100 streams and serves that many at once', async (t)
   const [settings] = await once(session, 'remoteSettings')
   assert.equal(settings.maxConcurrentStreams, 100)
   const pending = Array.from({ length: 100 }, (_, n) => send(session, `/announce?${query(n)}`))
-  await until(() => front.counters().parkedNow === 100)
+  await until(() => front.counters().pendingNow === 100)
   replica.outcome = 1
   replica.turn()
   for (const { status } of await Promise.all(pending)) assert.equal(status, 200)
@@ -100,11 +100,11 @@ test('releases all state of streams that the client resets', async (t) => {
   for (let n = 0; n < 20; n++) {
     const stream = session.request({ ':path': `/announce?${query(n)}` })
     stream.on('error', () => {})
-    await until(() => front.counters().parkedNow === n + 1)
+    await until(() => front.counters().pendingNow === n + 1)
     stream.close(constants.NGHTTP2_CANCEL)
   }
   const last = send(session, `/announce?${query(99, { infoHash: hash(9) })}`)
-  await until(() => front.counters().parkedNow === 21)
+  await until(() => front.counters().pendingNow === 21)
   replica.outcome = 1
   replica.turn()
   assert.equal((await last).status, 200)
@@ -117,7 +117,7 @@ test('on shutdown, completes pending requests and then closes the connection', a
   replica.outcome = null
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const pending = send(session, `/announce?${query(1)}`)
-  await until(() => front.counters().parkedNow === 1)
+  await until(() => front.counters().pendingNow === 1)
   const closed = once(session, 'close')
   const stopped = front.stop()
   replica.outcome = 1
@@ -187,7 +187,7 @@ test("resets a stream whose request times out and keeps serving the connection's
   incomplete.on('error', () => {})
   incomplete.write('{')
   const parked = send(session, `/announce?${query(1)}`)
-  await until(() => front.counters().parkedNow === 1)
+  await until(() => front.counters().pendingNow === 1)
   sweepAfter(front, 9000)
   assert.equal(front.counters().streamsTimedOut, 0)
   const closed = once(incomplete, 'close')
@@ -246,7 +246,7 @@ test('responds to a client that has half-closed its connection', async (t) => {
   await once(between.listen(0, '127.0.0.1'), 'listening')
   const session = connectHttp2(`http://127.0.0.1:${(between.address() as AddressInfo).port}`)
   const pending = send(session, `/announce?${query(1)}`)
-  await until(() => front.counters().parkedNow === 1)
+  await until(() => front.counters().pendingNow === 1)
   upstream.end()
   replica.outcome = 1
   replica.turn()

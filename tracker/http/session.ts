@@ -270,7 +270,7 @@ export class Session {
       },
       answer: (status, body) => this.answer(exchange, textResponse(status, body)),
     }
-    owner.counts.general++
+    owner.counts.slowPath++
     const tooLong = path.length + query.length > MAX_TARGET_BYTES
     const head: Head = {
       ...{ fault: tooLong ? 414 : 0, method: text(fields[':method']), path, query },
@@ -340,7 +340,7 @@ export class Session {
   private hold(exchange: Exchange, bytes: number): boolean {
     exchange.held = bytes
     if (this.owner.hold(bytes)) return true
-    this.owner.counts.overheld++
+    this.owner.counts.bufferLimitExceeded++
     this.session.destroy()
     return false
   }

@@ -257,7 +257,7 @@ export class HttpTracker {
 
   private rejectIfUnauthorized(why: number): boolean {
     if (why === ADMITTED) return false
-    this.options.counts.refusedTicket++
+    this.options.counts.refusedPasskey++
     return this.failure(AUTH_FAILURE_MESSAGES[why]!, 60, 'unauthenticated')
   }
 
@@ -278,16 +278,16 @@ export class HttpTracker {
       tries: 0,
     }
     if (!this.pending.add(this.record, change)) {
-      options.counts.parkedFull++
+      options.counts.pendingFull++
       return this.unavailable('tracker is busy')
     }
-    options.counts.parked++
+    options.counts.pending++
     return false
   }
 
   private queueRefresh(word: number): void {
     if (this.refreshes.room(1) < 1) {
-      this.options.counts.touchesDropped++
+      this.options.counts.refreshesDropped++
       return
     }
     this.refreshes.push(word)
@@ -307,7 +307,7 @@ export class HttpTracker {
       maxIntervalSeconds,
       options.minIntervalSeconds,
     )
-    options.counts.answered++
+    options.counts.responses++
     this.status = OK
     if (this.form !== null) {
       this.form.announced(announcer, intervals, asker, peers, count4, count6)
@@ -350,7 +350,7 @@ export class HttpTracker {
     if (this.gate.mode !== PASSKEYS_OFF && this.rejectsCredential(scrape.shown, scrape.hashes, scrape.count))
       return true
     if (this.form !== null) {
-      options.counts.answered++
+      options.counts.responses++
       this.form.scraped(countsOf(this.announcer, scrape))
       return true
     }
@@ -362,7 +362,7 @@ export class HttpTracker {
   }
 
   private respondWithCounts(files: Map<string, Counts>): boolean {
-    this.options.counts.answered++
+    this.options.counts.responses++
     this.status = OK
     this.body = scrapeReply(files, this.options.minIntervalSeconds)
     return true
@@ -397,7 +397,7 @@ export class HttpTracker {
       options.counts.refusedFullDisk++
       this.unavailable('tracker cannot store this now, try again')
     } else {
-      options.counts.parkedUnknown++
+      options.counts.pendingUnknown++
       this.unavailable('tracker could not store this in time', 'unknown')
     }
     pending.take(sequence)
@@ -465,14 +465,14 @@ export class HttpTracker {
     let late = 0
     while (late < this.waiting.length && nowMs - this.waiting[late]!.sinceMs > parkForMs) late++
     for (const { waiter } of this.waiting.splice(0, late)) {
-      counts.waitingLate++
+      counts.waitingTimedOut++
       if (waiter.gone) continue
       this.form = waiter.form
       this.unavailable('tracker has no leader now')
       waiter.answer(this.status, this.body)
     }
     this.pending.late(nowMs, parkForMs, ({ waiter }) => {
-      counts.parkedLate++
+      counts.pendingTimedOut++
       if (waiter.gone) return
       this.form = waiter.form
       this.unavailable('tracker could not store this in time', 'unknown')

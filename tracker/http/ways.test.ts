@@ -131,7 +131,7 @@ for (const [way, variant] of Object.entries(VARIANTS))
 test('a half-closed client gets the response to an announce that awaited commit', async () => {
   replica.outcome = null
   const pending = send(VARIANTS['half-closed']!, 'GET', announce(8))
-  while (front.counters().parkedNow === 0) await new Promise((resolve) => setImmediate(resolve))
+  while (front.counters().pendingNow === 0) await new Promise((resolve) => setImmediate(resolve))
   replica.outcome = 1
   replica.turn()
   assert.equal((await pending).status, 200)

@@ -13,7 +13,7 @@ const NEVER = new AbortController().signal
 /** The option definition for commander. */
 export const TOKEN_FILE = [
   '--token-file <file>',
-  `A token, instead of one made from the network key. [${TOKEN_VARIABLE}]`,
+  `Read the token from this file instead of deriving it from the network key. [${TOKEN_VARIABLE}]`,
 ] as const
 
 /**

@@ -80,7 +80,7 @@ for (const way of Object.keys(RPC_TRANSPORTS)) {
     const next = async (stream: AsyncIterator<WatchSwarmsResponse>): Promise<WatchSwarmsResponse> =>
       (await stream.next()).value!
     const begin = await next(all)
-    assert.deepEqual([begin.anew, begin.swarms.map(({ seeders }) => seeders)], [true, [1]])
+    assert.deepEqual([begin.reset, begin.swarms.map(({ seeders }) => seeders)], [true, [1]])
     assert.equal((await next(some)).peers[0]!.peers.length, 1)
     const peer = {
       infoHash: hash(1),
@@ -91,7 +91,7 @@ for (const way of Object.keys(RPC_TRANSPORTS)) {
     }
     await client.announce(peer, { headers: from(9) })
     const after = await next(all)
-    assert.deepEqual([after.anew, after.swarms.map(({ leechers }) => leechers)], [false, [1]])
+    assert.deepEqual([after.reset, after.swarms.map(({ leechers }) => leechers)], [false, [1]])
     const { peers } = (await next(some)).peers[0]!
     const { $typeName: _, ...found } = peers.find(({ seeder }) => !seeder)!
     assert.deepEqual(found, {
@@ -124,7 +124,7 @@ test('WatchSwarms accepts info hashes in hexadecimal', async (t) => {
   let text = ''
   for await (const piece of socket) {
     text += piece
-    if (/"anew":true.*\}/.test(text)) break
+    if (/"reset":true.*\}/.test(text)) break
   }
   assert.match(text, /found by its digits/)
 })
@@ -159,7 +159,7 @@ test('streams are limited per address, and a closed stream frees its slot immedi
     await rpcErrorOf(begin(1)),
     /^ResourceExhausted: there may be 64 streams at once, 16 of them from/,
   )
-  assert.equal((await begin(2)).value?.anew, true)
+  assert.equal((await begin(2)).value?.reset, true)
   gone.abort()
   await until(() => front.counters().connectionsNow === 0)
   const again = new AbortController()
@@ -167,7 +167,7 @@ test('streams are limited per address, and a closed stream frees its slot immedi
     {},
     { headers: { ...READ_TOKEN_HEADERS, ...from(1) }, signal: again.signal },
   )
-  assert.equal((await stream[Symbol.asyncIterator]().next()).value?.anew, true)
+  assert.equal((await stream[Symbol.asyncIterator]().next()).value?.reset, true)
   again.abort()
 })
 

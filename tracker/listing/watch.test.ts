@@ -19,7 +19,7 @@ class Client {
   hear(update: WatchUpdate<string> | null): void {
     if (update === null) return
     this.messages++
-    if (update.anew) this.rows.clear()
+    if (update.reset) this.rows.clear()
     for (const hash of update.gone) assert.ok(this.rows.delete(hexOf(hash)), 'it was told of what is gone')
     for (const row of update.swarms) this.rows.set(row.slice(0, 40), row)
   }
@@ -171,7 +171,7 @@ test('a swarm that is briefly absent when a message is built is sent later', () 
   const changes = new Changes(world.store)
   changes.next()
   const watch = new WatchAll(world.store, changes, new Filter(''), rowText)
-  assert.equal(watch.say()!.anew, true)
+  assert.equal(watch.say()!.reset, true)
   world.peer(1, 1, 'seeder')
   changes.next()
   world.peer(1, 1, 'gone')
@@ -193,7 +193,7 @@ test('large updates are split into messages, and a watcher that missed too many 
   const client = new Client()
   const first = [watch.say()!, watch.say()!, watch.say()!]
   assert.deepEqual(
-    first.map(({ anew, more, swarms }) => [anew, more, swarms.length]),
+    first.map(({ reset, more, swarms }) => [reset, more, swarms.length]),
     [
       [true, true, 1000],
       [false, true, 1000],
@@ -206,7 +206,7 @@ test('large updates are split into messages, and a watcher that missed too many 
   many('seeder', 1200)
   changes.next()
   const after = watch.say()!
-  assert.equal(after.anew, true)
+  assert.equal(after.reset, true)
   client.hear(after)
   while (client.rows.size < 2500) client.hear(watch.say()!)
   assert.equal(watch.say(), null)

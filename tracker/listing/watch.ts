@@ -17,7 +17,7 @@ const MAX_SWARMS_PER_MESSAGE = 1000
 type Hash = Uint8Array<ArrayBuffer>
 export type WatchUpdate<T> = {
   /** True if the client must discard all earlier state. */
-  readonly anew: boolean
+  readonly reset: boolean
   /** True if a continuation of this message is ready. */
   readonly more: boolean
   readonly swarms: readonly T[]
@@ -62,14 +62,14 @@ export class WatchAll<T> implements Watch<T> {
   say(): WatchUpdate<T> | null {
     const { changes } = this
     const removed = changes.goneSince(this.gone)
-    const anew = this.until === 0 || removed === null
+    const reset = this.until === 0 || removed === null
     const continuing = this.next > 0
-    if (anew) {
+    if (reset) {
       this.sent = new Uint8Array(0)
       this.since = 0
       this.next = 0
     }
-    const gone = anew ? [] : this.takeRemovals(removed)
+    const gone = reset ? [] : this.takeRemovals(removed)
     this.gone = changes.goneCount
     if (this.next === 0) this.until = changes.look
     this.growBitmap()
@@ -79,8 +79,8 @@ export class WatchAll<T> implements Watch<T> {
       this.since = this.until
       this.next = 0
     }
-    if (!anew && !continuing && !more && swarms.length + gone.length === 0) return null
-    return { anew, more, swarms, gone, peers: [] }
+    if (!reset && !continuing && !more && swarms.length + gone.length === 0) return null
+    return { reset, more, swarms, gone, peers: [] }
   }
 
   private growBitmap(): void {
@@ -172,10 +172,10 @@ export class WatchSome<T> implements Watch<T> {
       if (this.peers !== null) update.peers.push({ infoHash, ...pageOf(row, this.peers) })
       this.known[i] = { sequence: row.sequence, shown }
     })
-    const anew = !this.started
+    const reset = !this.started
     this.started = true
-    if (!anew && update.swarms.length + update.gone.length + update.peers.length === 0) return null
-    return { anew, more: false, ...update }
+    if (!reset && update.swarms.length + update.gone.length + update.peers.length === 0) return null
+    return { reset, more: false, ...update }
   }
 }
 

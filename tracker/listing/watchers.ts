@@ -87,7 +87,7 @@ export class Watchers {
   }
 
   private begin(request: WatchSwarmsRequest): Watch<Listed> {
-    const { infoHashes, filter, peersFrom: from, peersMost: most } = request
+    const { infoHashes, filter, peersFrom: from, maxPeers: most } = request
     const peers = request.peers ? { from, most } : null
     const { store } = this
     const show = (row: Parameters<typeof listed>[0]): Listed => listed(row, store.timeMs)
@@ -135,8 +135,8 @@ export class Watchers {
 const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<boolean> =>
   sleep(Math.max(0, ms), true, { signal }).catch(() => false)
 
-const messageOf = ({ anew, more, swarms, gone, peers }: WatchUpdate<Listed>): Message => ({
-  ...{ anew, more, swarms: [...swarms], gone: [...gone] },
+const messageOf = ({ reset, more, swarms, gone, peers }: WatchUpdate<Listed>): Message => ({
+  ...{ reset, more, swarms: [...swarms], gone: [...gone] },
   peers: peers.map(({ infoHash, peers: all, more: moreCount }) => ({
     ...{ infoHash, peers: all.map(peerOf), moreCount },
   })),

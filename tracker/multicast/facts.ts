@@ -105,8 +105,16 @@ export class ReplicaFacts {
 /**
  * Extracts the state from a status response. Returns an error message if the replica is not a cluster member.
  */
-function factsOf({ name, raft, birthAwaits, udpPort, httpPort, hosts, lsd }: StatusResponse): Facts | string {
-  if (raft === undefined) return `the replica is no member of a cluster yet: ${birthAwaits}`
+function factsOf({
+  name,
+  raft,
+  bootstrapPendingReason,
+  udpPort,
+  httpPort,
+  hosts,
+  lsd,
+}: StatusResponse): Facts | string {
+  if (raft === undefined) return `the replica is no member of a cluster yet: ${bootstrapPendingReason}`
   if (raft.removed !== '') return `the replica was removed from its cluster: ${raft.removed}`
   const { clusterId, role, leaderName: leader } = raft
   const members = raft.members.map((member) => member.name).sort()

@@ -21,7 +21,7 @@ export function multicastMetrics(figures: () => MulticastFigures): Registry {
   const registers = [registry]
   new Counter({
     name: 'skep_multicast_events_total',
-    help: 'What the multicast sidecar counted since its start',
+    help: 'Multicast sidecar events',
     labelNames: ['event'],
     registers,
     collect() {
@@ -47,12 +47,12 @@ export function multicastMetrics(figures: () => MulticastFigures): Registry {
   })
   new Gauge({
     name: 'skep_multicast_neighbours',
-    help: 'Other replicas whose sidecars are heard, on all interfaces together',
+    help: 'Other replicas whose sidecars are visible, across all interfaces',
     registers,
     collect() {
       this.set(figures().neighbours)
     },
   })
-  addProcessMetrics(registry, 'skep_multicast')
+  addProcessMetrics(registry)
   return registry
 }

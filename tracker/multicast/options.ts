@@ -28,10 +28,10 @@ export type MulticastConfig = Pick<
 }
 
 const GROUPS = {
-  link: 'The local network',
-  replica: 'The replica beside it',
-  clients: 'Clients without a replica',
-  health: 'Probes, metrics, log',
+  link: 'Local network',
+  replica: 'Local replica',
+  clients: 'Proxy mode',
+  health: 'Probes, metrics and logging',
 } as const
 
 const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K]> } = {
@@ -40,29 +40,29 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
     group: 'link',
     type: INTERFACES,
     default: [],
-    defaultText: 'that of the default route',
-    sentence: 'Interfaces on which the groups are joined; they may vanish and come back.',
+    defaultText: 'the interface of the default route',
+    sentence: 'Network interfaces on which to join the multicast groups. They may go down and come back.',
   },
   group: {
     flag: 'group',
     group: 'link',
     type: group(4),
     default: { host: DISCOVERY_GROUP_4, port: DISCOVERY_PORT },
-    sentence: 'Group and UDP port of IPv4. Two clusters on one network need groups of their own.',
+    sentence: 'IPv4 multicast group and UDP port. Two clusters on one network need different groups.',
   },
   group6: {
     flag: 'group6',
     group: 'link',
     type: group(6),
     default: { host: DISCOVERY_GROUP_6, port: DISCOVERY_PORT },
-    sentence: 'The same of IPv6.',
+    sentence: 'IPv6 multicast group and UDP port.',
   },
   replica: {
     flag: 'replica',
     group: 'replica',
     type: ENDPOINT,
     default: { host: '127.0.0.1', port: 5557 },
-    sentence: "The replica's --proxied-udp-port.",
+    sentence: "Address of the replica's --proxied-udp-port.",
   },
   control: {
     flag: 'control',
@@ -70,41 +70,42 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
     type: ENDPOINT,
     default: { host: '127.0.0.1', port: 8169 },
     sentence:
-      "The replica's control API. Where only --replica is given, and names replica i of skep start --replicas, this and --health-port are 10 i higher, too.",
+      "Address of the replica's control API. If --replica points to replica N of skep start --replicas, this port and --health-port default to 10 times N higher.",
   },
   dataDir: {
     ...TRACKER.dataDir,
     group: 'replica',
-    sentence: "The replica's data folder, where its network key lies; nothing is written there.",
+    sentence:
+      "The replica's data directory, from which the network key is read. The sidecar writes nothing there.",
   },
   networkKeyFile: {
     ...TRACKER.networkKeyFile,
     group: 'replica',
-    defaultText: 'network.key in the data folder',
-    sentence: 'File of the secret that all replicas share; changes are followed.',
+    defaultText: 'network.key in the data directory',
+    sentence: 'File with the secret that all replicas share. Reloaded on change.',
   },
   listen: {
     flag: 'listen',
     group: 'clients',
     type: LOOPBACKS,
     default: [],
-    defaultText: 'nowhere, this is a sidecar',
+    defaultText: 'none (run as a sidecar)',
     sentence:
-      'Asks the group for BitTorrent clients on this machine, which take these addresses for their tracker; needs no key and no replica.',
+      'Run as a proxy instead of a sidecar: accept announces from local BitTorrent clients on these addresses and forward them to the multicast group. Needs no key or replica.',
   },
   healthHost: {
     flag: 'health-host',
     group: 'health',
     type: HOST,
     default: '127.0.0.1',
-    sentence: 'Address of probes and metrics.',
+    sentence: 'Address to listen on for probes and metrics.',
   },
   healthPort: {
     flag: 'health-port',
     group: 'health',
     type: PORT,
     default: 8170,
-    sentence: 'TCP port of /livez, /readyz and /metrics.',
+    sentence: 'TCP port for /livez, /readyz and /metrics.',
   },
   logLevel: { ...TRACKER.logLevel, group: 'health' },
   logFormat: { ...TRACKER.logFormat, group: 'health' },

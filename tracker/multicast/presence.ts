@@ -60,7 +60,7 @@ export class Presence {
       if (taken === 'again') counts.replayed++
       return taken === 'new' || taken === 'unproven'
     }
-    counts[heard.kind === 'stranger' ? 'strangers' : 'unsealed']++
+    counts[heard.kind === 'stranger' ? 'otherCluster' : 'unsealed']++
     if (heard.kind === 'stranger' && facts() !== null) stranger(heard.cluster)
     return false
   }

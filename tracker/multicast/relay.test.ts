@@ -109,7 +109,7 @@ test('a request reaches the replica with the client address, and the response re
   assert.ok(headers[0]!.toGroup)
   const now = Number(process.hrtime.bigint()) / 1e6
   assert.ok(headers[0]!.arrivedMs <= now && headers[0]!.arrivedMs > now - 60_000)
-  assert.deepEqual([w.counts.handed, w.counts.answered], [1, 1])
+  assert.deepEqual([w.counts.forwarded, w.counts.responses], [1, 1])
   await w.end()
 })
 
@@ -138,7 +138,7 @@ test('a discovery query is answered only if the replica accepts its connect requ
     'http://127.0.0.1:8168/announce',
     'ws://127.0.0.1:8168/announce',
   ])
-  assert.deepEqual([w.counts.questions, w.counts.discovered, w.counts.malformed], [3, 1, 1])
+  assert.deepEqual([w.counts.queries, w.counts.discovered, w.counts.malformed], [3, 1, 1])
   await w.end()
 })
 
@@ -151,8 +151,8 @@ test('discovery responses are rate-limited per address', { skip }, async () => {
     const [bytes] = (await once(w.client, 'message')) as [Uint8Array]
     if (decodeAnswer(bytes, 4).kind === 'connect') break
   }
-  assert.equal(w.counts.questions, 100)
-  assert.equal(w.counts.discovered + w.counts.questionsRefused, 100)
+  assert.equal(w.counts.queries, 100)
+  assert.equal(w.counts.discovered + w.counts.queriesRefused, 100)
   assert.ok(w.counts.discovered < 20, `${w.counts.discovered} answers`)
   await w.end()
 })

@@ -130,7 +130,7 @@ export class Relay {
     else {
       const port = portAt(inbox.from, i * ADDRESS_WORDS)
       this.upstream.hand(this.client, port, side.group, side.at.port, arrivedMs, inbox.bytes, at, length)
-      counts.handed++
+      counts.forwarded++
     }
   }
 
@@ -143,10 +143,10 @@ export class Relay {
     const { counts } = this.parts
     const { inbox } = side.socket
     const words = this.clientWords
-    counts.questions++
+    counts.queries++
     if (length < QUESTION_BYTES) counts.malformed++
     else if (!this.queryLimit.take(words[0]!, words[1]!, words[2]!, words[3]!, arrivedMs))
-      counts.questionsRefused++
+      counts.queriesRefused++
     else {
       const at = i * inbox.strideWords * 4 + HEAD_BYTES
       for (let t = 0; t < 4; t++) this.connect[12 + t] = inbox.bytes[at + t]!
@@ -180,7 +180,7 @@ export class Relay {
       if (header.destinationPort === DISCOVERY_MARKER_PORT) this.sendDiscovery(inbox.bytes, at + head)
       else {
         this.reply(inbox.bytes, at + head, length - head)
-        counts.answered++
+        counts.responses++
       }
     }
     for (const { socket: group } of this.sides)

@@ -16,7 +16,7 @@ import type { BatchSocket } from '../udp/mmsg.ts'
 import { ADDRESS_WORDS, AF_INET, RECEIVE_BYTES } from '../udp/slots.ts'
 import { openToReplica, putEndpoint } from './sockets.ts'
 
-/** Maximum response size, which is the upper limit of `--udp-answer-bytes`. */
+/** Maximum response size, which is the upper limit of `--udp-max-response-size`. */
 export const MAX_RESPONSE_BYTES = 1472
 /** The replica counts as silent after this long. It must exceed the probe interval. */
 const SILENT_MS = 5000

@@ -15,13 +15,13 @@ import {
   type StatusMessage,
 } from '../control/cluster.ts'
 import { tokenLookup } from '../control/credentials.ts'
+import { passkeyMetrics } from '../control/passkey-metrics.ts'
 import {
   type ControlCounts,
   type ControlServer,
   controlCounts,
   startControlServer,
 } from '../control/server.ts'
-import { ticketMetrics } from '../control/ticket-metrics.ts'
 import { Tokens } from '../control/tokens.ts'
 import type { Probe } from '../http/health.ts'
 import { controlToken, networkKeyName, type WatchedKeys } from '../keys/network-key.ts'
@@ -176,7 +176,7 @@ class ControlListener implements ControlledReplica {
 
   async status(): Promise<StatusMessage> {
     const certificates = Object.entries(this.certificates()).map(([use, { expiresAt, fault }]) =>
-      create(CertificateSchema, { use, fault, expiresAt: BigInt(Math.floor(expiresAt / 1000)) }),
+      create(CertificateSchema, { use, error: fault, expiresAt: BigInt(Math.floor(expiresAt / 1000)) }),
     )
     const networkKeys = this.keys.keys.map(networkKeyName)
     const own = { networkKeys, certificates, draining: this.draining }
@@ -194,7 +194,7 @@ class ControlListener implements ControlledReplica {
         uptimeSeconds: process.uptime(),
         state: this.standby ? State.STOPPED : State.STARTING,
         notReady: this.pendingReason,
-        birthAwaits: this.pendingReason,
+        bootstrapPendingReason: this.pendingReason,
         warnings: this.startError === '' ? warnings : [this.startError, ...warnings],
       }
     const status = await this.runningMember.status()
@@ -251,9 +251,9 @@ export async function openControlListener(
     audit: (audited) => listener.audit(audited),
     routes: clusterRoutes(listener),
     live: () => listener.live(),
-    ticketMetrics: () =>
-      ticketMetrics(
-        (slot) => listener.born()?.changes.credentials.page('ticket', slot) ?? { found: [], next: 0 },
+    passkeyMetrics: () =>
+      passkeyMetrics(
+        (slot) => listener.born()?.changes.credentials.page('passkey', slot) ?? { found: [], next: 0 },
       ),
   })
   listener.server = server

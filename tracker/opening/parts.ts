@@ -214,7 +214,7 @@ export const bootstrapSettingsOf = (config: TrackerConfig): Settings => ({
   allowPrivate: config.allowPrivate,
   publish: config.publish,
   lsd: config.lsd,
-  tickets: config.tickets,
+  passkeys: config.passkeys,
 })
 
 /**

@@ -1,4 +1,4 @@
-// Periodic backups of the swarm table (`--save-to`). Each backup is written atomically, and old ones are
+// Periodic backups of the swarm table (`--backup-dir`). Each backup is written atomically, and old ones are
 // deleted only after a newer one is complete. File names include the replica's name, so replicas can share a
 // directory. One replica with the option is enough for a cluster.
 //

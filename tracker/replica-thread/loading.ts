@@ -1,4 +1,4 @@
-// Implements `--load`: bootstraps a new cluster from a backup file, with a new cluster ID and new keys.
+// Implements `--restore-from`: bootstraps a cluster from a backup file, with a new cluster ID and new keys.
 // Before writing anything, rejects a file that is incomplete or whose table does not fit this replica's
 // memory.
 
@@ -27,10 +27,10 @@ export function loadOf(
   const pieces = () => readFilePieces(file)
   const begin: Load['begin'] = async () => {
     const header = await checkExport(pieces()).catch((error: unknown) => {
-      throw new BootstrapError(`--load ${file}: ${fileFault(error)}`)
+      throw new BootstrapError(`--restore-from ${file}: ${fileFault(error)}`)
     })
     const tooLarge = capacityError((header.birth as BootstrapRecord).limits)
-    if (tooLarge !== null) throw new BootstrapError(`--load ${file}: ${tooLarge}`)
+    if (tooLarge !== null) throw new BootstrapError(`--restore-from ${file}: ${tooLarge}`)
     const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
     const memberId = memberIdOf(words[11]!, words[12]!)
     const own = { log, name, address: cluster?.address ?? '', memberId, pieces, level: MAX_CLUSTER_VERSION }

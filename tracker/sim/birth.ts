@@ -31,7 +31,7 @@ export const drawBootstrapRecord = (random: Random, expires: boolean): Bootstrap
     hashSeed: random.word() | 0,
     idKey: [random.word() | 0, random.word() | 0],
     limits: LIMITS,
-    settings: { ...DEFAULT_SETTINGS, allowPrivate: 'on', tickets: 'optional', ...(expires ? short : {}) },
+    settings: { ...DEFAULT_SETTINGS, allowPrivate: 'on', passkeys: 'optional', ...(expires ? short : {}) },
     hashKey: [random.word() | 0, random.word() | 0, random.word() | 0, random.word() | 0],
     level: 1,
   }

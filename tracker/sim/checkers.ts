@@ -8,8 +8,8 @@ import { digest, usedBytes } from '../swarm/snapshot.ts'
 import { BUFFER_NAMES, type Store } from '../swarm/store.ts'
 import type { ChangeRing } from '../threads/ring.ts'
 import { type Change, decode, peerName, type Recorded, ReferenceModel, type Section } from './history.ts'
+import type { ByteTotals } from './passkeys.ts'
 import type { Witness } from './place.ts'
-import type { ByteTotals } from './tickets.ts'
 import type { Trace } from './trace.ts'
 import { ROLES } from './trace.ts'
 
@@ -473,7 +473,7 @@ export class Checkers {
     const { down, up } = this.whole.account.sums
     if (!this.o.expires && (down < acknowledged.down || up < acknowledged.up))
       this.fail(
-        `the ticket has ${down} and ${up} bytes, clients were told ${acknowledged.down} and ${acknowledged.up}`,
+        `the passkey has ${down} and ${up} bytes, clients were told ${acknowledged.down} and ${acknowledged.up}`,
       )
     for (const number of numbers) {
       const memberState = this.memberState(number)

@@ -23,10 +23,10 @@ import { Checkers } from './checkers.ts'
 import { Connections } from './connections.ts'
 import { simulatedLogDisk } from './disk.ts'
 import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
+import { SimulatedPasskey } from './passkeys.ts'
 import { type Frame, KEEPALIVE_MS, type Member, MISSED } from './place.ts'
 import { Restores } from './restores.ts'
 import type { ClusterOptions, SimulatedNode } from './seat.ts'
-import { SimulatedPasskey } from './tickets.ts'
 import { DISK_FAULTS, Trace } from './trace.ts'
 import { drawUpgrade, levelAt } from './upgrade.ts'
 import { Client, clientOfTransaction, type SimulatedClient, type WorkloadWorld } from './workload.ts'
@@ -54,7 +54,7 @@ export class Cluster {
   readonly world: WorkloadWorld
   readonly seats: SimulatedNode[] = []
   readonly restores = new Restores()
-  readonly tickets = new SimulatedPasskey()
+  readonly passkeys = new SimulatedPasskey()
   /** True if asynchronous work is pending, which must run before time advances. */
   stirred = false
   /** If true, upgrade restarts are postponed. */
@@ -176,7 +176,7 @@ export class Cluster {
 
   private makeWorld(): WorkloadWorld {
     return {
-      ...{ clock: this.clock, checkers: this.checkers, tickets: this.tickets },
+      ...{ clock: this.clock, checkers: this.checkers, passkeys: this.passkeys },
       random: this.random.fork(),
       // Clients may also reach a copy that runs alongside its original.
       members: () => [...this.members(), ...this.seats.filter(isRunningCopy).map((s) => s.number)],
@@ -325,7 +325,7 @@ export class Cluster {
       control,
       producers: frontEnd.producers,
       snapshotLogBytes: o.snapshotLogBytes,
-      ...{ preferHighest: o.preferHighest, restores: this.restores, tickets: this.tickets },
+      ...{ preferHighest: o.preferHighest, restores: this.restores, passkeys: this.passkeys },
       random: this.seedsOfMembers.fork(),
       breaks: (from, channel) => mine() && this.connections.network.break(from, number, channel),
       isDown: (to, channel) => this.connections.isDown(number, to, channel),

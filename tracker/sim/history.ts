@@ -29,7 +29,7 @@ import {
 } from '../swarm/entry.ts'
 import { BUCKET_MS } from '../swarm/layout.ts'
 import { Model, type ModelSwarm } from '../swarm/model.ts'
-import { Account, type ReportedTotals } from './tickets.ts'
+import { Account, type ReportedTotals } from './passkeys.ts'
 
 /** A staged restore is dropped after this much cluster time without a new chunk. */
 const STAGED_MS = 60_000

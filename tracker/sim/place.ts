@@ -10,8 +10,8 @@ import type { BootstrapRecord } from '../swarm/entry.ts'
 import type { Store } from '../swarm/store.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import type { Control } from '../threads/state.ts'
+import type { SimulatedPasskey } from './passkeys.ts'
 import type { Restores } from './restores.ts'
-import type { SimulatedPasskey } from './tickets.ts'
 import type { EventKind } from './trace.ts'
 
 export const KEEPALIVE_MS = 1000
@@ -91,7 +91,7 @@ export type NodeEnvironment = {
   readonly witness: Witness
   /** Shared by all nodes. The current leader performs the restores. */
   readonly restores: Restores
-  readonly tickets: SimulatedPasskey
+  readonly passkeys: SimulatedPasskey
   readonly canary: Canary | null
   /** Reports the member's Raft ID. */
   identified(id: number): void

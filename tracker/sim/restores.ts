@@ -63,5 +63,5 @@ export function leaderTurn(
 ): void {
   raiseClusterVersion(environment, member, directory, deadAfterMs)
   environment.restores.turn(environment, member)
-  environment.tickets.turn(environment, member)
+  environment.passkeys.turn(environment, member)
 }

@@ -95,7 +95,7 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
   })
   const { checkers, trace, clock } = cluster
   // Use a separate generator, so that existing seeds keep their behavior.
-  cluster.tickets.on = new Random(~options.seed).chance(0.6)
+  cluster.passkeys.on = new Random(~options.seed).chance(0.6)
   cluster.begin()
   // Most runs bootstrap before the faults start.
   if (random.chance(0.8))
@@ -172,7 +172,7 @@ export const heal = async (cluster: Cluster): Promise<number> => {
   }
   for (const { number, copied, lost } of cluster.seats)
     if (copied && !lost) checkers.fail(`m${number} came back with an older copy of its disk and was let in`)
-  if (checkers.violation === null) checkers.final(cluster.members(), cluster.tickets.told)
+  if (checkers.violation === null) checkers.final(cluster.members(), cluster.passkeys.told)
   cluster.trace.note(0, 'calm')
   return clock.now() - from
 }

@@ -17,7 +17,7 @@ import {
 import type { Checkers, Operation } from './checkers.ts'
 import type { Endpoint } from './front-end.ts'
 import { peerName } from './history.ts'
-import { type SimulatedPasskey, TransferCounter } from './tickets.ts'
+import { type SimulatedPasskey, TransferCounter } from './passkeys.ts'
 
 export type WorkloadOptions = {
   readonly clients: number
@@ -30,7 +30,7 @@ export type WorkloadWorld = {
   readonly clock: VirtualClock
   readonly random: Random
   readonly checkers: Checkers
-  readonly tickets: SimulatedPasskey
+  readonly passkeys: SimulatedPasskey
   /** Returns the node numbers of the current members. */
   members(): readonly number[]
   /** Sends a datagram from a client, numbered from 1, to a member. */
@@ -93,7 +93,7 @@ export class Client implements SimulatedClient {
     this.random = world.random.fork()
     const { random } = this
     this.infoHash = random.pick(options.infoHashes)
-    this.transfer = new TransferCounter(world.tickets, new Random(number), random.bytes(20))
+    this.transfer = new TransferCounter(world.passkeys, new Random(number), random.bytes(20))
     this.key = random.chance(0.3) ? 0 : random.word() | 1
     const v6 = random.chance(0.25)
     // Public addresses in 30.0.0.0/8 and 2a00::/16, as raw words in memory order.

@@ -1,4 +1,4 @@
-// Tests standby with a real process: what stays available after `stop --stay`, reconfiguration, and restart
+// Tests standby with a real process: what remains after `stop --standby`, reconfiguration, and restart
 // without data loss.
 
 import assert from 'node:assert/strict'
@@ -28,7 +28,7 @@ test('a replica in standby can be reconfigured and restarts with its swarms', as
   const change = (value: string) => client.changeConfiguration({ changes: [{ name: 'udp-port', value }] })
   await assert.rejects(change('7000'), /this replica runs: stop it first/)
 
-  assert.equal((await ctl('stop', '--stay')).code, 0)
+  assert.equal((await ctl('stop', '--standby')).code, 0)
   await tracker.line(/^stopped, but for/)
   assert.equal((await client.status({})).state, State.STOPPED)
   assert.equal((await tracker.get('/livez')).status, 200)

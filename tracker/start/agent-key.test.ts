@@ -17,7 +17,7 @@ test('the agents of two replicas get distinct keys and reuse them', async (t) =>
   tokens.setRoot(['made-from-the-network-key', controlToken(keys[0]!)])
   const keyOf = async (name: string): Promise<string> => {
     const dataDir = mkdtempSync(join(folder, 'replica-'))
-    const options = { name, dataDir, control: port, networkKeyFile: path, tickets: 'required' } as const
+    const options = { name, dataDir, control: port, networkKeyFile: path, passkeys: 'required' } as const
     const file = await agentKeyFile(options, assert.fail)
     assert.equal(await agentKeyFile(options, assert.fail), file)
     return readFileSync(file!, 'utf8')

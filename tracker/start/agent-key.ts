@@ -14,7 +14,7 @@ import type { Settings } from '../swarm/settings.ts'
 export type AgentCredentialOptions = {
   /** Name of the replica. Each replica may have its own agent. */
   readonly name: string
-  readonly tickets: Settings['tickets']
+  readonly passkeys: Settings['passkeys']
   /** Local port of the control API. */
   readonly control: number
   readonly dataDir: string
@@ -58,8 +58,8 @@ export const agentKeyFile = (
   report: (text: string) => void,
 ): Promise<string | null> =>
   fileOf(KEY, options, (why) => {
-    if (options.tickets !== 'off')
-      report(`the agent has no client key, and this tracker asks for tickets: ${why}`)
+    if (options.passkeys !== 'off')
+      report(`the agent has no client key, and this tracker asks for passkeys: ${why}`)
   })
 
 /** Returns the path of the token file, creating the token if needed. Reports a failure and returns null. */

@@ -58,7 +58,7 @@ for (const late of [false, true])
       t,
       [
         ...['start', ...LOCAL, `--data-dir=${dataDir}`, '--agent-control-port=0'],
-        ...(late ? [] : ['--tickets=required']),
+        ...(late ? [] : ['--passkeys=required']),
         ...['--agent-listen-port=0', `--agent-download-dir=${files}`],
       ],
       { env: bareEnvironment({ SKEP_AGENT: 'on', SKEP_AGENT_NAME: 'attic' }) },
@@ -71,7 +71,7 @@ for (const late of [false, true])
         'ctl',
         'settings',
         'set',
-        'tickets=required',
+        'passkeys=required',
         `--data-dir=${dataDir}`,
         `--control-port=${control}`,
       ])

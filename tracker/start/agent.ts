@@ -28,20 +28,25 @@ const FINAL_EXIT_CODES = new Set<number | null>([OK, 130, USAGE, NO_PERMISSION])
 
 /** Flags of `skep start` that are forwarded to the agent, with the agent's names for them. */
 const FORWARDED_FLAGS = [
-  ['agent-control-host', 'control-host', 'address', "Address of the agent's page; 0.0.0.0 lets phones in."],
-  ['agent-control-port', 'control-port', 'port', "Port of the agent's commands, media and /metrics."],
-  ['agent-listen-port', 'listen-port', 'port', "The agent's port for peers."],
-  ['agent-download-dir', 'download-dir', 'folder', 'Where the agent puts files.'],
+  [
+    'agent-control-host',
+    'control-host',
+    'address',
+    "Address of the agent's web UI; 0.0.0.0 allows other devices.",
+  ],
+  ['agent-control-port', 'control-port', 'port', "Port for the agent's control API, media and /metrics."],
+  ['agent-listen-port', 'listen-port', 'port', 'Port on which the agent accepts peers.'],
+  ['agent-download-dir', 'download-dir', 'folder', 'Directory for downloads.'],
 ] as const
 const DEFAULTS = ['127.0.0.1', '5550, or a free one', '6881, or a free one', './downloads']
 
 export function addAgentFlags(command: Command): Command {
   const add = (flag: string, text: string): void => {
-    command.addOption(new Flag(flag, text).helpGroup('The peer agent beside the tracker:'))
+    command.addOption(new Flag(flag, text).helpGroup('Built-in BitTorrent client (agent):'))
   }
   add(
     '--agent <on|off>',
-    'Run a BitTorrent client, too: skep agent add gives it torrents. Its other options are those of skep agent, as SKEP_AGENT_* or below "agent:" in the file. Default: on. [SKEP_AGENT]',
+    'Also run a BitTorrent client; add torrents with skep agent add. Configure it with SKEP_AGENT_* variables or the "agent:" section of the file. Default: on. [SKEP_AGENT]',
   )
   for (const [i, [flag, , value, text]] of FORWARDED_FLAGS.entries())
     add(`--${flag} <${value}>`, `${text} Default: ${DEFAULTS[i]}.`)
@@ -167,14 +172,14 @@ export class LocalAgent {
 /** Returns the environment variables that connect the agent to this tracker (see agent/options.ts). */
 const trackerVariables = (
   trackers: readonly string[],
-  { http, tickets }: AgentCredentialOptions & { readonly http: number },
+  { http, passkeys }: AgentCredentialOptions & { readonly http: number },
   keyFile: string | null,
 ): NodeJS.ProcessEnv => ({
   SKEP_AGENT_BESIDE: trackers.join(','),
   SKEP_AGENT_SERVICE: `http://${new URL(trackers[0]!).hostname}:${http}`,
   ...(keyFile === null
     ? {}
-    : tickets === 'off'
+    : passkeys === 'off'
       ? { SKEP_AGENT_BESIDE_KEY_FILE: keyFile }
       : // A key file that the user configured takes precedence.
         { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...ownKey(process.env) }),

@@ -197,13 +197,13 @@ test('three replicas agree, lose nothing when the leader is killed, and issue co
   for (const call of [
     ['settings', 'set', 'interval=20m'],
     ['access', 'deny', 'add', hash],
-    ['tickets', 'add', 'ada'],
+    ['passkeys', 'add', 'ada'],
   ]) {
     const done = await ctl(follower, ...call)
     assert.equal(done.code, 0, done.text)
   }
   // The audit record is replicated separately, after the response.
-  while (!/asked \(root from 127\.0\.0\.1: AddTicket name=ada\)/.test((await ctl(follower, 'events')).text))
+  while (!/asked \(root from 127\.0\.0\.1: AddPasskey name=ada\)/.test((await ctl(follower, 'events')).text))
     await new Promise(setImmediate)
   assert.match((await ctl(rows[gone]!, 'remove', 'r9')).text, /r9/)
   assert.match(

@@ -34,7 +34,7 @@ export type ReplicaReady = {
   readonly control: number
   readonly hosts: readonly string[]
   readonly allowPrivate: Settings['allowPrivate']
-  readonly tickets: Settings['tickets']
+  readonly passkeys: Settings['passkeys']
 }
 
 type Ended = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
@@ -49,7 +49,7 @@ export const addReplicasFlag = (command: Command): Command =>
   command.addOption(
     new Flag(
       '--replicas <number>',
-      `A cluster in this terminal: so many replicas, a process each; replica i uses each port + 10 i and a folder ri in --data-dir. From 1 to ${MAX_REPLICAS}; 3 survive the loss of one, 5 of two. Default: 1.`,
+      `Run a local cluster with this many replicas, one process each. Replica N adds 10 times N to each port and uses the subdirectory rN of --data-dir. From 1 to ${MAX_REPLICAS}; 3 replicas tolerate one failure, and 5 tolerate two. Default: 1.`,
     ).helpGroup('Names and addresses:'),
   )
 

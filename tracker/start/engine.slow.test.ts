@@ -46,7 +46,7 @@ for (const [who, uid] of [
     writeFileSync(networks, `${ENDS.othersNetwork}\n`)
     const caps = `-all,${CAPABILITIES.map((capability) => `+${capability}`).join()}`
     const words = [
-      ...['tracker', ...LOCAL.slice(1), '--host=0.0.0.0', `--udp-port=${PORT}`, '--allow-private=on'],
+      ...['tracker', ...LOCAL.slice(1), '--host=0.0.0.0', `--udp-port=${PORT}`, '--allow-private-ips=on'],
       ...[`--data-dir=${join(dataDir, 'data')}`, '--udp-engine=xdp', `--udp-interface=${SERVER_INTERFACE}`],
       `--deny-networks=${networks}`,
     ]

@@ -12,7 +12,7 @@ import { clusterWelcome } from './welcome.ts'
 test('skep start prints progress, marks URLs whose clients are rejected, and warns about rejections', async (t) => {
   const dataDir = join(folder(t), 'data')
   const args = ['start', ...LOCAL.filter((flag) => !/log-format/.test(flag)), `--data-dir=${dataDir}`]
-  const { child, said, ended, text } = skep(t, [...args, '--allow-private=off'])
+  const { child, said, ended, text } = skep(t, [...args, '--allow-private-ips=off'])
   await said(/Ctrl-C stops it/)
   assert.match(text(), /^skep: starting r0: a new tracker, alone, without torrents; its data go to .*data/)
   const why = '127\\.0\\.0\\.1 is private, and private peers are not taken here'
@@ -82,11 +82,11 @@ test('the cluster banner shows the sidecar command for each replica', {
   assert.doesNotMatch(clusterWelcome([row(0, 0), row(1, 0)], config, 'key'), /multicast/)
 })
 
-test('a bare --allow-private means on, --no-allow-private off', () => {
+test('a bare --allow-private-ips means on, --no-allow-private-ips off', () => {
   for (const [flags, value] of [
-    [['--allow-private'], 'on'],
-    [['--no-allow-private'], 'off'],
-    [['--allow-private', 'auto'], 'auto'],
+    [['--allow-private-ips'], 'on'],
+    [['--no-allow-private-ips'], 'off'],
+    [['--allow-private-ips', 'auto'], 'auto'],
     [[], 'auto'],
   ] as const) {
     const command = addConfigFlags(newCommand('skep start', '')).parse(flags, { from: 'user' })

@@ -77,7 +77,7 @@ test(
     assert.match((await tracker.get(announce(7001))).text, /failure reason/)
     const ready = await tracker.get('/readyz')
     assert.deepEqual([ready.status, /deny.txt: it is a named pipe/.test(ready.text)], [200, true], ready.text)
-    assert.match((await tracker.get('/metrics')).text, /^skep_access_list_fault\{list="deny"\} 1$/m)
+    assert.match((await tracker.get('/metrics')).text, /^skep_access_list_error\{list="deny"\} 1$/m)
     let status = ''
     const out = (text: string): void => {
       status += text

@@ -19,7 +19,7 @@ type Refused = {
 type Status = {
   readonly raft?: { readonly members: Member[]; readonly refusedDials: Refused[] }
   readonly warnings: readonly string[]
-  readonly birthAwaits: string
+  readonly bootstrapPendingReason: string
 }
 
 const KEYS = { right: 'r'.repeat(40), wrong: 'w'.repeat(40) }
@@ -68,9 +68,9 @@ test('a replica joins through a peers file, and one with the wrong key is reject
 
   const outsider = start('r2', port + 20, [`--peers-file=${peers}`], 'wrong')
   const waits = await outsider.line(/^waiting: /)
-  const its = await until(waits.control, (s) => /another network key/.test(s.birthAwaits), 'wrong')
+  const its = await until(waits.control, (s) => /another network key/.test(s.bootstrapPendingReason), 'wrong')
   assert.match(
-    its.birthAwaits,
+    its.bootstrapPendingReason,
     new RegExp(`"127.0.0.1:${port}": another network key. The same --network-key-file`),
   )
   const ours = await until(control, (s) => s.raft!.refusedDials.length > 0 && s.raft!.members.length === 2)

@@ -23,7 +23,7 @@ type Status = {
     }[]
   }
   readonly warnings: readonly string[]
-  readonly birthAwaits: string
+  readonly bootstrapPendingReason: string
 }
 
 function replicas(t: TestContext) {
@@ -88,8 +88,10 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   const by = tls('r3', replicaPem('r3', foreignCa))
   const outsider = start('r3', port + 5, [`--join=127.0.0.1:${port}`], by)
   const waits = await outsider.line(/^waiting: /)
-  const its = await until(waits.control, (s) => /--replica-tls-ca does not have/.test(s.birthAwaits))
-  assert.match(its.birthAwaits, /the certificate for r0 comes from an authority/)
+  const its = await until(waits.control, (s) =>
+    /--replica-tls-ca does not have/.test(s.bootstrapPendingReason),
+  )
+  assert.match(its.bootstrapPendingReason, /the certificate for r0 comes from an authority/)
   const rejected = await until(a.control, (s) => s.raft!.refusedDials.length > 0)
   assert.match(
     rejected.raft!.refusedDials[0]!.reason,

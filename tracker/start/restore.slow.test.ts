@@ -86,11 +86,11 @@ test('restoring into a running cluster previews the loss and requires the cluste
   assert.match((await fresh.get(announce(7006))).text, /8:completei4e/)
 })
 
-test('--load initializes a new cluster, is ignored by an existing one, and rejects an invalid file', async (t) => {
+test('--restore-from initializes a new cluster, is ignored by an existing one, and rejects an invalid file', async (t) => {
   const dir = folder(t)
   const [saves, data] = [join(dir, 'saves'), join(dir, 'data')]
   mkdirSync(saves)
-  const before = await answering(t, join(dir, 'from'), `--save-to=${join(dir, 'nowhere')}`)
+  const before = await answering(t, join(dir, 'from'), `--backup-dir=${join(dir, 'nowhere')}`)
   for (const port of [7001, 7002, 7003]) await before.get(announce(port))
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${before.control}`]
   while (
@@ -98,22 +98,22 @@ test('--load initializes a new cluster, is ignored by an existing one, and rejec
   );
   before.child.kill('SIGTERM')
   await before.ended
-  const from = await answering(t, join(dir, 'from'), `--save-to=${saves}`)
+  const from = await answering(t, join(dir, 'from'), `--backup-dir=${saves}`)
   while (!readdirSync(saves).some((name) => /^\d{8}T\d{6}Z-r0.skep$/.test(name))) await wait(20)
   const file = join(saves, readdirSync(saves)[0]!)
-  while (!/^skep_save_bytes [1-9]/m.test((await from.get('/metrics')).text));
+  while (!/^skep_backup_bytes [1-9]/m.test((await from.get('/metrics')).text));
 
-  const to = await answering(t, data, `--load=${file}`)
+  const to = await answering(t, data, `--restore-from=${file}`)
   assert.match((await to.get(announce(7004))).text, /8:completei4e/)
   to.child.kill('SIGTERM')
   await to.ended
-  const again = await answering(t, data, `--load=${file}`)
-  await again.line(/--load .* is left alone: this data folder belongs to a cluster already/)
+  const again = await answering(t, data, `--restore-from=${file}`)
+  await again.line(/--restore-from .* is left alone: this data folder belongs to a cluster already/)
   assert.match((await again.get(announce(7005))).text, /8:completei5e/)
   writeFileSync(file, 'no table')
-  const refused = skep(t, ['tracker', ...LOCAL, `--data-dir=${join(dir, 'none')}`, `--load=${file}`])
+  const refused = skep(t, ['tracker', ...LOCAL, `--data-dir=${join(dir, 'none')}`, `--restore-from=${file}`])
   assert.deepEqual(await refused.ended, { code: 64, signal: null }, refused.text())
-  assert.match(refused.text(), /--load .*: this is no usable snapshot file/)
+  assert.match(refused.text(), /--restore-from .*: this is no usable snapshot file/)
 })
 
 /** Returns a table with `peers` peers in 100 swarms. */
@@ -172,7 +172,7 @@ async function leaderOf(replicas: readonly Replica[]): Promise<Replica> {
 /** Returns the difference between a replica's table and the expected one. */
 async function differenceAt({ client }: Replica, expected: Store): Promise<Difference> {
   const pieces = async function* () {
-    for await (const { piece } of client.saveSnapshot({})) yield piece
+    for await (const { chunk: piece } of client.saveSnapshot({})) yield piece
   }
   return differenceOf(await tableOf(chunksIn(pieces())), expected, 1)
 }
@@ -194,12 +194,12 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   const indexBefore = (await first.client.status({})).raft!.appliedIndex
   const cut = first.client.restoreSwarms(
     (async function* () {
-      for (const sheet of sheets.slice(0, -1)) yield { replaceClusterId, sheet }
+      for (const sheet of sheets.slice(0, -1)) yield { replaceClusterId, chunk: sheet }
       // Wait until the chunks sent so far are applied, then kill the leader before the restore completes.
       while ((await first.client.status({})).raft!.appliedIndex < indexBefore + BigInt(sheets.length - 1))
         await wait(20)
       await first.kill()
-      yield { replaceClusterId, sheet: sheets.at(-1)! }
+      yield { replaceClusterId, chunk: sheets.at(-1)! }
     })(),
   )
   await assert.rejects(cut)
@@ -211,15 +211,15 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   const other = second === back ? slow : back
   const refused = other.client.restoreSwarms(
     (async function* () {
-      yield { replaceClusterId, sheets: 0 }
+      yield { replaceClusterId, chunkCount: 0 }
     })(),
   )
   await assert.rejects(refused, /does not lead: ask r\d/)
   await second.client.injectFault({ member: `r${other.i}`, delayMs: 30, durationMs: 60_000 })
   const response = await second.client.restoreSwarms(
     (async function* () {
-      for (const sheet of sheets) yield { replaceClusterId, sheet }
-      yield { replaceClusterId, sheets: sheets.length }
+      for (const sheet of sheets) yield { replaceClusterId, chunk: sheet }
+      yield { replaceClusterId, chunkCount: sheets.length }
     })(),
   )
   assert.deepEqual([response.torrents, response.peers], [100n, 20_000n])
@@ -236,7 +236,7 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   assert.deepEqual(await differenceAt(again, table), expected)
 })
 
-test('with --load, all initial members form one cluster that holds the loaded table', {
+test('with --restore-from, all initial members form one cluster that holds the loaded table', {
   timeout: 300_000,
 }, async (t) => {
   const dir = folder(t)
@@ -245,7 +245,7 @@ test('with --load, all initial members form one cluster that holds the loaded ta
   const file = join(dir, 'table.skep')
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${from.control}`]
   assert.equal((await ctl('snapshot', 'save', file, ...here)).code, 0)
-  const { replicas } = await three(t, `--load=${file}`)
+  const { replicas } = await three(t, `--restore-from=${file}`)
   for (const replica of replicas) while ((await replica.client.status({})).table?.peers !== 2n) await wait(50)
   const ids = await Promise.all(replicas.map(async ({ client }) => (await client.status({})).raft!.clusterId))
   assert.equal(new Set(ids).size, 1)

@@ -33,7 +33,7 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
   const path = join(home, 'tls')
   renew(path, 0)
   const replica = skep(t, [
-    ...['tracker', ...LOCAL, `--data-dir=${home}`, '--allow-private=on'],
+    ...['tracker', ...LOCAL, `--data-dir=${home}`, '--allow-private-ips=on'],
     ...[`--tls-cert=${path}.cert`, `--tls-key=${path}.key`, '--tls=required'],
   ])
   const port = Number((await replica.line(/answering/)).http)

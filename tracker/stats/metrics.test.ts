@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
+import { PASSKEY_METRICS } from '../control/passkey-metrics.ts'
 import { CONTROL_COUNTERS, controlCounts } from '../control/server.ts'
-import { PASSKEY_METRICS } from '../control/ticket-metrics.ts'
 import { HTTP_COUNTERS, httpCounts } from '../http/counters.ts'
 import { COUNTERS } from '../swarm/layout.ts'
 import { sumCounters } from '../udp/counters.ts'
@@ -52,8 +52,8 @@ const sources = (replica: () => Promise<ReplicaFigures>): MetricSources => ({
     bytes: 65536,
     events: Object.fromEntries(COUNTERS.map((name) => [name, 1])),
   }),
-  udp: () => ({ ...sumCounters([]), badConnectionId: 5, parkedNow: 6 }),
-  http: () => ({ ...httpCounts(), announces: 7, connectionsNow: 8, parkedNow: 0, waitingNow: 9 }),
+  udp: () => ({ ...sumCounters([]), badConnectionId: 5, pendingNow: 6 }),
+  http: () => ({ ...httpCounts(), announces: 7, connectionsNow: 8, pendingNow: 0, waitingNow: 9 }),
   web: () => ({ ...webCounts(), offers: 13, socketsNow: 14 }),
   controlApi: () => ({ ...controlCounts(), wrongTokens: 2 }),
   certificates: () => ({ public: { expiresAt: 1_800_000_000_000, fault: 'half a file' } }),
@@ -87,8 +87,8 @@ test('every value is exported under its name, also on a second scrape', async ()
       'skep_http_events_total{event="announces"}': 7,
       'skep_control_events_total{event="wrong_tokens"}': 2,
       'skep_tls_certificate_expiry_seconds{use="public"}': 1_800_000_000,
-      'skep_tls_certificate_fault{use="public"}': 1,
-      'skep_parked_requests{protocol="udp"}': 6,
+      'skep_tls_certificate_error{use="public"}': 1,
+      'skep_pending_requests{protocol="udp"}': 6,
       'skep_waiting_requests{protocol="http"}': 9,
       'skep_role{role="leader"}': 1,
       'skep_role{role="follower"}': 0,
@@ -151,7 +151,7 @@ function list(): string {
   return [
     '| metric | kind | label | meaning |\n| --- | --- | --- | --- |',
     ...rows,
-    '\n## By ticket\n\nAt `/metrics/tickets` of the control API, with the label `ticket` ([private-tracker.md](../operations/private-tracker.md#transfer-statistics)).\n',
+    '\n## By passkey\n\nAt `/metrics/passkeys` of the control API, with the label `passkey` ([private-tracker.md](../operations/private-tracker.md#transfer-statistics)).\n',
     '| metric | kind | meaning |\n| --- | --- | --- |',
     ...passkeys,
     '\n## Events of the HTTP front end\n\n| event | meaning |\n| --- | --- |',

@@ -3,6 +3,7 @@
 // (addresses, info_hashes, user agents), and secrets of any kind.
 
 import { monitorEventLoopDelay } from 'node:perf_hooks'
+import { PROCESS_METRICS } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from 'prom-client'
 import { CONTROL_COUNTERS } from '../control/server.ts'
 import { HTTP_COUNTERS } from '../http/counters.ts'
@@ -69,7 +70,7 @@ export type MetricSources = {
   readonly lostLines: () => number
   /** Returns each list file's load error by list, or '' if it loaded. */
   readonly listFaults: () => Readonly<Record<string, string>>
-  /** Returns statistics of the periodic backups (`--save-to`), or null if they are disabled. */
+  /** Returns statistics of the periodic backups (`--backup-dir`), or null if they are disabled. */
   readonly saves: () => BackupStats | null
   /** Rejects if the replica thread does not respond. Its metrics are then omitted. */
   readonly replica: () => Promise<ReplicaFigures>
@@ -153,79 +154,63 @@ const ofCertificates =
     Object.fromEntries(Object.entries(certificates).map(([use, certificate]) => [use, read(certificate)]))
 
 export const METRICS: readonly Metric[] = [
-  gauge('skep_info', 'Always 1; the label tells the version', (f) => ({ [f.version]: 1 }), 'version'),
+  gauge('skep_info', 'Always 1; the label holds the version', (f) => ({ [f.version]: 1 }), 'version'),
   gauge('skep_uptime_seconds', 'Seconds since the process started', (f) => f.uptimeSeconds),
   gauge(
     'skep_announce_interval_seconds',
-    'Announce interval handed out now, before jitter',
+    'Current announce interval, before jitter',
     (f) => f.intervalSeconds,
   ),
   gauge('skep_torrents', 'Torrents in the swarm table', (f) => f.table.torrents),
-  gauge('skep_torrents_capacity', 'Torrents the swarm table has room for', (f) => f.table.torrentsCapacity),
+  gauge(
+    'skep_torrents_capacity',
+    'Maximum number of torrents in the swarm table',
+    (f) => f.table.torrentsCapacity,
+  ),
   gauge(
     'skep_peers',
-    'Peers in the swarm table; a client seen on IPv4 and IPv6 counts in both; webrtc: browsers, which take room for IPv6',
+    'Peers in the swarm table; a dual-stack client counts in both families, and webrtc peers use IPv6 capacity',
     (f) => ({ ipv4: f.table.peers4, ipv6: f.table.peers6, webrtc: f.table.peersWeb }),
     'family',
   ),
   gauge(
     'skep_peers_capacity',
-    'Peers the swarm table has room for',
+    'Maximum number of peers in the swarm table',
     (f) => ({ ipv4: f.table.peers4Capacity, ipv6: f.table.peers6Capacity }),
     'family',
   ),
   gauge('skep_table_bytes', 'Bytes of the swarm table in use', (f) => f.table.bytes),
   counter(
     'skep_table_events_total',
-    'What happened in the swarm table since the cluster was born, the same on every member',
+    'Swarm table events since bootstrap; identical on every member',
     (f) => f.table.events,
     'event',
   ),
   counter(
     'skep_refused_copies_total',
-    "Dials refused since start: of an older copy of a member's data folder, or of a copy beside the original",
+    'Connections rejected because they came from a stale or duplicate copy of a data directory',
     ofReplica((r) => r.refusedLives),
   ),
-  counter(
-    'skep_udp_events_total',
-    'What the UDP front end counted since start',
-    (f) => events(f.udp),
-    'event',
-  ),
-  counter(
-    'skep_http_events_total',
-    'What the HTTP front end counted since start',
-    (f) => events(f.http),
-    'event',
-  ),
-  counter(
-    'skep_websocket_events_total',
-    'What the front end of browsers counted since start',
-    (f) => events(f.web),
-    'event',
-  ),
-  counter(
-    'skep_control_events_total',
-    "What the control API's port counted since start",
-    (f) => events(f.controlApi),
-    'event',
-  ),
+  counter('skep_udp_events_total', 'UDP front end events', (f) => events(f.udp), 'event'),
+  counter('skep_http_events_total', 'HTTP front end events', (f) => events(f.http), 'event'),
+  counter('skep_websocket_events_total', 'WebSocket front end events', (f) => events(f.web), 'event'),
+  counter('skep_control_events_total', 'Control API listener events', (f) => events(f.controlApi), 'event'),
   gauge(
     'skep_tls_certificate_expiry_seconds',
-    'Unix time at which the certificate in force expires; public: of HTTP and the control API, replica: towards the others',
+    'Unix time at which the active certificate expires; use is public (HTTP and control API) or replica',
     ofCertificates(({ expiresAt }) => expiresAt / 1000),
     'use',
   ),
   gauge(
-    'skep_tls_certificate_fault',
-    '1 while the files of the certificate cannot be used, and the one before stays in force',
+    'skep_tls_certificate_error',
+    '1 while the certificate files are unusable and the previous certificate stays active',
     ofCertificates(({ fault }) => (fault === '' ? 0 : 1)),
     'use',
   ),
   gauge(
-    'skep_parked_requests',
+    'skep_pending_requests',
     'Announces whose change waits to be committed',
-    (f) => ofEach(f, 'parkedNow'),
+    (f) => ofEach(f, 'pendingNow'),
     'protocol',
   ),
   gauge(
@@ -236,25 +221,29 @@ export const METRICS: readonly Metric[] = [
   ),
   gauge(
     'skep_udp_xdp_queues',
-    'Queues of the network interface that are served by AF_XDP; 0: ordinary sockets have everything',
+    'Interface queues served by AF_XDP; 0 when ordinary sockets are used',
     (f) => f.udp.xdpQueuesNow ?? 0,
   ),
   gauge(
     'skep_http_connections',
-    'Open HTTP connections, WebSockets among them',
+    'Open HTTP connections, including WebSockets',
     (f) => f.http.connectionsNow ?? 0,
   ),
   gauge('skep_websockets', 'Open WebSockets of browsers', (f) => f.web.socketsNow ?? 0),
-  gauge('skep_relayed_agents', 'Agents that dialled out to this replica', (f) => f.web.agentsNow ?? 0),
-  gauge('skep_relayed_pages', 'Pages that reach an agent through it', (f) => f.web.agentPagesNow ?? 0),
+  gauge('skep_relayed_agents', 'Agents that use this replica as a relay', (f) => f.web.agentsNow ?? 0),
+  gauge(
+    'skep_relayed_web_uis',
+    'Web UIs connected to an agent through this replica',
+    (f) => f.web.agentPagesNow ?? 0,
+  ),
   gauge(
     'skep_serving',
-    '1 while a lease holds and announces are answered',
+    '1 while the replica has a valid lease and serves announces',
     ofReplica((r) => Number(r.serving)),
   ),
   gauge(
     'skep_replica_id',
-    'The number by which people call this replica (--id); the highest is preferred as leader',
+    'Short ID of this replica (--id); the highest is preferred as leader',
     ofReplica((r) => r.number),
   ),
   gauge(
@@ -303,13 +292,13 @@ export const METRICS: readonly Metric[] = [
   ),
   counter(
     'skep_link_bytes_total',
-    'Bytes said to and heard from the other members, before encryption',
+    'Bytes exchanged with other members, before encryption',
     ({ replica }) => replica && { ...replica.linkBytes },
     'direction',
   ),
   counter(
     'skep_cycles_total',
-    'Turns of the replica loop that had something to do',
+    'Iterations of the replica loop that did work',
     ofReplica((r) => r.cycles),
   ),
   counter(
@@ -324,40 +313,36 @@ export const METRICS: readonly Metric[] = [
   ),
   gauge(
     'skep_disk_full',
-    '1 while the log takes no writes and changes are refused',
+    '1 while the log cannot be written and changes are rejected',
     ofReplica((r) => Number(r.diskFull)),
   ),
   gauge(
-    'skep_access_list_fault',
-    '1 while the file of a list cannot be used: the list that was in force before stays',
+    'skep_access_list_error',
+    '1 while a list file is unusable and the previous list stays active',
     (f) =>
       Object.fromEntries(Object.entries(f.listFaults).map(([list, fault]) => [list, Number(fault !== '')])),
     'list',
   ),
   gauge(
-    'skep_save_age_seconds',
-    'Since the newest file of --save-to was whole; absent while there is none',
+    'skep_backup_age_seconds',
+    'Age of the newest backup in --backup-dir; absent if there is none',
     (f) => f.saves?.ageSeconds ?? null,
   ),
-  gauge('skep_save_bytes', 'Size of that file', (f) => f.saves?.bytes ?? null),
-  counter('skep_save_failures_total', 'Saves of --save-to that failed', (f) => f.saves?.failures ?? null),
+  gauge('skep_backup_bytes', 'Size of the newest backup', (f) => f.saves?.bytes ?? null),
+  counter('skep_backup_failures_total', 'Periodic backups that failed', (f) => f.saves?.failures ?? null),
   counter(
     'skep_lost_log_lines_total',
-    'Lines of the log that could not be written: their reader had gone, was slow, or the disk was full',
+    'Log lines dropped because the reader was gone or slow, or the disk was full',
     (f) => f.lostLines,
   ),
   gauge(
     'skep_event_loop_delay_seconds',
-    'How late the main thread came to its work since the last scrape',
+    'Event loop delay of the main thread since the last scrape',
     (f) => ({ '0.5': f.delay.p50, '0.99': f.delay.p99, '1': f.delay.max }),
     'quantile',
   ),
-  gauge(
-    'skep_memory_bytes',
-    'Memory of the process: resident, and the part that is the heap of the main thread',
-    (f) => ({ resident: f.memory.rss, heap: f.memory.heapUsed }),
-    'kind',
-  ),
+  gauge('nodejs_heap_size_used_bytes', 'JavaScript heap in use by the main thread', (f) => f.memory.heapUsed),
+  ...PROCESS_METRICS,
 ]
 
 /** Creates the metrics. `text` renders /metrics, and `stop` ends the event loop monitoring. */

@@ -88,7 +88,7 @@ function rejectionWarner({ refusals, log }: Pick<PulseOptions, 'refusals' | 'log
     if (refused === lastWarning.refused || nowMs - lastWarning.atMs < REFUSALS_MS) return
     log.warn(
       { refused: refused - lastWarning.refused },
-      'announces are refused for the address they come from; the setting allow-private says whose peers are taken (skep ctl settings)',
+      'announces are refused for the address they come from; the setting allow-private-ips says whose peers are taken (skep ctl settings)',
     )
     lastWarning = { refused, atMs: nowMs }
   }

@@ -45,7 +45,7 @@ export type StatsSources = {
   readonly warnings: readonly string[]
   /** Returns each list file's load error by list, or '' if it loaded. */
   readonly listFaults: () => Readonly<Record<string, string>>
-  /** State of the periodic backups (`--save-to`). */
+  /** State of the periodic backups (`--backup-dir`). */
   readonly saves: Pick<PeriodicBackups, 'figures' | 'fault'>
   /** Returns warnings about flooding networks. They appear only in Status, which requires a token. */
   readonly floods: () => string[]
@@ -53,7 +53,7 @@ export type StatsSources = {
 
 /** Returns the number of responses since startup, across all front ends. */
 export const responseCountOf = (sources: Counted): number =>
-  (sources.udp().answered ?? 0) + (sources.http().answered ?? 0) + (sources.web().answered ?? 0)
+  (sources.udp().responses ?? 0) + (sources.http().responses ?? 0) + (sources.web().responses ?? 0)
 
 type Counted = Pick<StatsSources, 'udp' | 'http' | 'web'>
 
@@ -89,10 +89,10 @@ export async function statsOf(sources: StatsSources): Promise<object> {
     browsers: table.peersWeb,
     seeders: census.seeders,
     leechers: census.leechers,
-    answers: responseCountOf(sources),
-    answersPerSecond: Math.round(sources.rate() * 10) / 10,
+    responses: responseCountOf(sources),
+    responsesPerSecond: Math.round(sources.rate() * 10) / 10,
     intervalSeconds: control.intervalSeconds,
-    tickets: store.settings.tickets,
+    passkeys: store.settings.passkeys,
     capacity: {
       torrents: table.torrentsCapacity,
       peers4: table.peers4Capacity,
@@ -145,7 +145,7 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
     uptimeSeconds: process.uptime(),
     state: stateOf(control.state),
     lsd: store.settings.lsd,
-    tickets: settingsMessage(store.settings).tickets,
+    passkeys: settingsMessage(store.settings).passkeys,
     raft: {
       clusterId: status.clusterId,
       memberId: BigInt(status.id),
@@ -157,7 +157,7 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       lastIndex: BigInt(status.lastIndex),
       members: status.members.map(memberMessageOf),
       joint: status.joint,
-      awaits: status.awaits,
+      pendingReason: status.awaits,
       removed: status.removed,
       transfers: status.transfers.map(transferMessageOf),
       refusedDials: status.refusedDials.map(({ count, sentence, sinceMs, atMs, ...dial }) => ({
@@ -170,8 +170,8 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       relaxed: status.consistency === 'relaxed',
       changing: status.changing,
       leaderName: leader?.name ?? '',
-      level: status.level,
-      levelAwaits: status.role === 'leader' ? status.raise.waits : '',
+      clusterVersion: status.level,
+      clusterVersionPendingReason: status.role === 'leader' ? status.raise.waits : '',
       leaderControlAddress: leader?.controlAddress ?? '',
     },
     table: {
@@ -191,7 +191,7 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       freeBytes: disk === null ? 0n : BigInt(disk.bavail) * BigInt(disk.bsize),
     },
     load: {
-      ...{ answers: BigInt(responseCountOf(sources)), answersPerSecond: sources.rate() },
+      ...{ responses: BigInt(responseCountOf(sources)), responsesPerSecond: sources.rate() },
       intervalSeconds: control.intervalSeconds,
       announces: BigInt(announcesOf(sources)),
       announcesPrivate: BigInt(privateOf(sources)),
@@ -204,8 +204,8 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
 }
 
 const answeredOf = ({ answeredBatches, answeredMs }: ReplicaStatus) => ({
-  answeredBatches: BigInt(answeredBatches),
-  answeredSeconds: answeredMs / 1000,
+  committedBatches: BigInt(answeredBatches),
+  commitWaitSeconds: answeredMs / 1000,
 })
 
 const memberMessageOf = (member: MemberStatus): MessageInitShape<typeof MemberSchema> => ({

@@ -28,7 +28,7 @@ type Report = { readonly down: number; readonly up: number; readonly left: numbe
 
 /** One client in one torrent. A hybrid torrent has two info_hashes. */
 type Client = {
-  readonly ticket: string
+  readonly passkey: string
   readonly number: number
   readonly hashes: readonly number[]
   peerId: number
@@ -44,7 +44,7 @@ class World {
   private timeMs = 0
 
   constructor() {
-    const settings = { ...DEFAULT_SETTINGS, tickets: 'optional' as const }
+    const settings = { ...DEFAULT_SETTINGS, passkeys: 'optional' as const }
     const secret = { hashSeed: 1, hashKey: [1, 2, 3, 4] as const, idKey: [1, 2] as const }
     this.apply.apply(
       bootstrapEntry({ clusterId: 'ab'.repeat(16), ...secret, limits: LIMITS, settings, level: 4 }),
@@ -52,9 +52,9 @@ class World {
     for (const name of PASSKEYS) {
       const spare = new Uint8Array(64).fill(1)
       // Accounts of passkeys with a peer limit are chained differently, so cover both kinds.
-      const peersMost = name === 'ben' ? 100 : 0
-      this.apply.apply(addEntry({ kind: 'ticket', name, peersMost, madeSeconds: 0, mark: 0, spare }))
-      this.numbers.set(name, credentialNamed(this.store, 'ticket', name)!.number)
+      const maxPeers = name === 'ben' ? 100 : 0
+      this.apply.apply(addEntry({ kind: 'passkey', name, maxPeers, madeSeconds: 0, mark: 0, spare }))
+      this.numbers.set(name, credentialNamed(this.store, 'passkey', name)!.number)
     }
   }
 
@@ -85,7 +85,7 @@ class World {
     ;[said.down, said.left, said.up].forEach((n, i) => {
       view.setBigUint64((WORD_DETAILS + 6 + 2 * i) * 4, BigInt(n))
     })
-    words[WORD_PASSKEY] = this.numbers.get(client.ticket)!
+    words[WORD_PASSKEY] = this.numbers.get(client.passkey)!
     const writer = new BatchWriter(4096)
     writer.begin(member, 1, batch)
     writer.addChanges(0, { words, at: () => 0 }, 0, 1)
@@ -129,7 +129,7 @@ class World {
 
 function drawClients(random: Random): Client[] {
   return Array.from({ length: 8 }, (_, number) => ({
-    ticket: random.pick(PASSKEYS),
+    passkey: random.pick(PASSKEYS),
     number: number + 1,
     // Several clients share each torrent. The hybrid torrent has a second info_hash.
     hashes: random.chance(0.3) ? [90, 91] : [random.between(1, 3)],
@@ -181,14 +181,14 @@ test("passkey totals match the clients' true traffic exactly", async () => {
       const client = random.pick(clients)
       const done = act(world, random, client)
       if (done !== null) {
-        const total = ended.get(client.ticket)!
-        ended.set(client.ticket, { down: total.down + done.down, up: total.up + done.up })
+        const total = ended.get(client.passkey)!
+        ended.set(client.passkey, { down: total.down + done.down, up: total.up + done.up })
       }
       world.pass(random.below(2000))
       if (random.chance(0.03)) world.handOver()
       if (random.chance(0.01)) await world.beginAnew(random)
       for (const name of PASSKEYS) {
-        const mine = clients.filter(({ ticket, said }) => ticket === name && said.length > 0)
+        const mine = clients.filter(({ passkey, said }) => passkey === name && said.length > 0)
         const wanted = { ...ended.get(name)!, peers: 0 }
         for (const { said, hashes } of mine) {
           wanted.down += said.at(-1)!.down
@@ -199,7 +199,7 @@ test("passkey totals match the clients' true traffic exactly", async () => {
           downloadedBytes: down,
           uploadedBytes: up,
           peers,
-        } = credentialNamed(world.store, 'ticket', name)!
+        } = credentialNamed(world.store, 'passkey', name)!
         assert.deepEqual({ down, up, peers }, wanted, `seed ${seed}, step ${step}: ${name}`)
       }
     }
@@ -210,14 +210,14 @@ test('one passkey cannot use up the accounts that other passkeys need', () => {
   const world = new World()
   const maxAccounts = accountHeads(LIMITS)
   const start = { down: 0, up: 0, left: 1 }
-  const client = (ticket: string, number: number): Client => ({
-    ...{ ticket, number, hashes: [1], peerId: number, said: [] },
+  const client = (passkey: string, number: number): Client => ({
+    ...{ passkey, number, hashes: [1], peerId: number, said: [] },
   })
   for (let n = 1; n <= maxAccounts; n++) world.say(client('anna', n), start, n % 100, STARTED)
   world.say(client('ben', maxAccounts + 1), start, 1, STARTED)
   world.say(client('ben', maxAccounts + 1), { ...start, up: 5 }, 1, 0)
-  assert.equal(credentialNamed(world.store, 'ticket', 'anna')!.peers, maxAccounts / 4)
-  assert.equal(credentialNamed(world.store, 'ticket', 'ben')!.uploadedBytes, 5)
+  assert.equal(credentialNamed(world.store, 'passkey', 'anna')!.peers, maxAccounts / 4)
+  assert.equal(credentialNamed(world.store, 'passkey', 'ben')!.uploadedBytes, 5)
   assert.equal(world.store.counter('accounts_refused_full'), (maxAccounts * 3) / 4)
   assert.equal(world.store.peerCount, maxAccounts + 1)
 })
@@ -225,8 +225,8 @@ test('one passkey cannot use up the accounts that other passkeys need', () => {
 test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no other peers', () => {
   const world = new World()
   const start = { down: 0, up: 0, left: 1 }
-  const client = (ticket: string, number: number): Client => ({
-    ...{ ticket, number, hashes: [1], peerId: number, said: [] },
+  const client = (passkey: string, number: number): Client => ({
+    ...{ passkey, number, hashes: [1], peerId: number, said: [] },
   })
   // Cover a small swarm, which is scanned, and a large one, which has a tag index.
   for (let n = 1; n <= 600; n++) {
@@ -236,20 +236,20 @@ test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no 
   }
   // One of Ben's clients has switched to another passkey and must stay.
   world.say(client('anna', 3), start, 1, 0)
-  world.commit(revokeEntry({ kind: 'ticket', name: 'ben' }))
+  world.commit(revokeEntry({ kind: 'passkey', name: 'ben' }))
   world.wait(2)
   assert.deepEqual([world.store.peers4.inUse, world.store.peers6.inUse], [401, 200])
-  assert.equal(credentialNamed(world.store, 'ticket', 'anna')!.peers, 401)
-  world.commit(settingsEntry({ tickets: 'off' }))
-  world.commit(revokeEntry({ kind: 'ticket', name: 'anna' }))
+  assert.equal(credentialNamed(world.store, 'passkey', 'anna')!.peers, 401)
+  world.commit(settingsEntry({ passkeys: 'off' }))
+  world.commit(revokeEntry({ kind: 'passkey', name: 'anna' }))
   world.wait(2)
-  assert.equal(world.store.peers4.inUse, 401, 'nobody is asked for a ticket')
+  assert.equal(world.store.peers4.inUse, 401, 'nobody is asked for a passkey')
 })
 
 test("when two replicas admit a passkey's last client concurrently, the first in the log wins", () => {
   const start = { down: 0, up: 0, left: 1 }
   const client = (number: number): Client => ({
-    ...{ ticket: 'ben', number, hashes: [1], peerId: number, said: [] },
+    ...{ passkey: 'ben', number, hashes: [1], peerId: number, said: [] },
   })
   const last = [(world: World) => world.heard(8, 1, client(200), start, 1, STARTED)]
   last.push((world) => world.heard(9, 1, client(201), start, 1, STARTED))
@@ -262,8 +262,8 @@ test("when two replicas admit a passkey's last client concurrently, the first in
         order.map((heard) => heard(world)),
       ),
     )
-    assert.equal(credentialNamed(world.store, 'ticket', 'ben')!.peers, 100)
-    assert.equal(world.store.counter('peers_refused_by_ticket'), 1)
+    assert.equal(credentialNamed(world.store, 'passkey', 'ben')!.peers, 100)
+    assert.equal(world.store.counter('peers_refused_by_passkey'), 1)
     const units = world.store.peers4.words
     const there = new Set(Array.from({ length: 128 * 64 }, (_, i) => units[i * 3]! - 0x01010100))
     return [200, 201].filter((number) => there.has(number))

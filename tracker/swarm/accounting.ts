@@ -190,7 +190,7 @@ export class Accounting extends Accounts {
   /** Returns `amount`, or the previous total if no link could have carried the difference in `buckets`. */
   private plausibleAmount(amount: number, had: number, buckets: number): number {
     if (amount - had <= MAX_BYTES_PER_BUCKET * buckets) return amount
-    this.store.count('amounts_absurd')
+    this.store.count('implausible_byte_counts')
     return had
   }
 

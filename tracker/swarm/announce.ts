@@ -21,7 +21,7 @@ const {
   KIND_MASK,
   LEAVE,
   SEEDER,
-  HAS_PASSKEY: TICKETED,
+  HAS_PASSKEY,
   WORD_DETAILS,
   WORD_HASH,
   WORD_TAG,
@@ -98,7 +98,7 @@ export class Announcer {
     const word0 = words[at]!
     if ((word0 & KIND_MASK) !== LEAVE && this.denied(words, at)) return DENIED
     if (bearsEvent(word0)) return CHANGE
-    if ((word0 & TICKETED) !== 0 && this.accounts.isDue(words, at + WORD_HASH)) return CHANGE
+    if ((word0 & HAS_PASSKEY) !== 0 && this.accounts.isDue(words, at + WORD_HASH)) return CHANGE
     this.windows.handles = handles
     for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
       const k = s.torrent(words, at + WORD_HASH, this.guess)

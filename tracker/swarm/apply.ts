@@ -11,6 +11,7 @@ import {
   BATCH,
   BOOTSTRAP,
   type BootstrapRecord,
+  bootstrapOf,
   CHANGES,
   CREDENTIAL,
   ENTRY_WORDS,
@@ -28,6 +29,7 @@ import {
   RESTORE_CHUNK,
   SECTION_WORDS,
   SETTINGS,
+  settingsOf,
 } from './entry.ts'
 import { sweep } from './expiry.ts'
 import { KEYED_FROM } from './hashing.ts'
@@ -124,7 +126,7 @@ export class Apply {
         this.batch(w)
         break
       case SETTINGS:
-        this.settings(jsonOf(w) as Partial<Settings>)
+        this.settings(settingsOf(w))
         break
       case ACCESS:
         changeAccess(
@@ -141,7 +143,7 @@ export class Apply {
         break
       }
       case BOOTSTRAP:
-        this.bootstrap(jsonOf(w) as BootstrapRecord)
+        this.bootstrap(bootstrapOf(w))
         break
       case LEVEL:
         this.raiseClusterVersion(jsonOf(w) as { level: number; hashKey?: HashKey })

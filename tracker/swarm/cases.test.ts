@@ -1,7 +1,7 @@
 // Data-driven tests of the swarm table. Each file in testdata/ uses one store. Peers are printed sorted, so
 // the output is deterministic. Commands:
 //
-//   store interval=S peers=N torrents=N blocks=N [level=N] [details=on] [allow-private=auto|on|off]
+//   store interval=S peers=N torrents=N blocks=N [level=N] [details=on] [allow-private-ips=auto|on|off]
 //       Bootstraps a cluster. `interval` is the maximum interval and `level` the cluster version.
 //   apply t=S [member=N] [life=N]
 //       Applies the input lines as a batch of a member (default 7) in an incarnation (default 1):
@@ -16,8 +16,8 @@
 //   announce SWARM ADDRESS [left=N] [want=N] [started] [completed] [stopped] [id=N] [peer-id=N]
 //       Prints the announce's classification and response, without applying it.
 //   scrape SWARM...
-//   tickets off|optional|required; ticket NAME [peers=N]; revoke NAME
-//       Manage passkeys. The lines above use one with ticket=NAME [down=N] [up=N] [started].
+//   passkeys off|optional|required; passkey NAME [peers=N]; revoke NAME
+//       Manage passkeys. The lines above use one with passkey=NAME [down=N] [up=N] [started].
 //   counted
 //       Prints the accounting totals of each passkey.
 //   allow | deny replace|add|remove|off SWARM...
@@ -124,16 +124,16 @@ class World {
         return this.publish(c)
       case 'published':
         return c.words.map((swarm) => `${swarm} ${this.published(swarm)}`).join('\n')
-      case 'tickets':
-        this.apply.apply(settingsEntry({ tickets: c.words[0] as 'off' }))
+      case 'passkeys':
+        this.apply.apply(settingsEntry({ passkeys: c.words[0] as 'off' }))
         return ''
-      case 'ticket':
+      case 'passkey':
         return this.addPasskey(c)
       case 'revoke':
-        this.apply.apply(revokeEntry({ kind: 'ticket', name: c.words[0]! }))
+        this.apply.apply(revokeEntry({ kind: 'passkey', name: c.words[0]! }))
         return ''
       case 'counted':
-        return credentialsOf(this.store, 'ticket').map(countedOf).join('\n')
+        return credentialsOf(this.store, 'passkey').map(countedOf).join('\n')
       case 'scrape':
         return c.words.map((swarm) => `${swarm} ${this.counts(swarm)}`).join('\n')
       case 'allow':
@@ -164,7 +164,7 @@ class World {
     this.batches = new Map()
     this.self = { id: 7, incarnation: 1 }
     this.timeMs = 0
-    const allowPrivate = (c.options.get('allow-private') ?? 'auto') as 'auto'
+    const allowPrivate = (c.options.get('allow-private-ips') ?? 'auto') as 'auto'
     const settings = {
       ...DEFAULT_SETTINGS,
       intervalSeconds: interval,
@@ -181,15 +181,15 @@ class World {
   private addPasskey(c: Case): string {
     const name = c.words[0]!
     const spare = new Uint8Array(64).fill(1)
-    const peersMost = integerOption(c, 'peers', 0)
-    this.apply.apply(addEntry({ kind: 'ticket', name, peersMost, madeSeconds: 0, mark: 0, spare }))
-    this.numbers.set(name, credentialNamed(this.store, 'ticket', name)!.number)
+    const maxPeers = integerOption(c, 'peers', 0)
+    this.apply.apply(addEntry({ kind: 'passkey', name, maxPeers, madeSeconds: 0, mark: 0, spare }))
+    this.numbers.set(name, credentialNamed(this.store, 'passkey', name)!.number)
     return ''
   }
 
   /** Adds the passkey and the transfer totals to a record. */
   private withPasskey(words: Int32Array, rest: readonly string[]): Int32Array {
-    const name = optionOf(rest, 'ticket')
+    const name = optionOf(rest, 'passkey')
     if (name === undefined) return words
     words[0]! |= HAS_PASSKEY | DETAILS
     const view = new DataView(words.buffer)
@@ -347,7 +347,7 @@ for (const name of [
   'moves',
   'publications',
   'browsers',
-  'tickets',
+  'passkeys',
 ])
   test(`cases: ${name}`, async () => {
     const world = new World()

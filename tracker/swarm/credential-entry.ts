@@ -11,11 +11,17 @@ import { CREDENTIAL, jsonEntry } from './entry.ts'
  */
 const MAX_PEER_LIMIT = 1000
 
-/** The JSON payload of a credential entry. Byte strings are in hex. */
+/** The log stores the kind of a passkey as `ticket`, which every release reads. */
+type StoredKind = 'ticket' | 'key' | 'token'
+
+const toStoredKind = (kind: CredentialKind): StoredKind => (kind === 'passkey' ? 'ticket' : kind)
+export const fromStoredKind = (kind: StoredKind): CredentialKind => (kind === 'ticket' ? 'passkey' : kind)
+
+/** The JSON payload of a credential entry. Its keys are a stored format. Byte strings are in hex. */
 export type CredentialChange =
   | {
       readonly do: 'add'
-      readonly kind: CredentialKind
+      readonly kind: StoredKind
       readonly name: string
       readonly infoHash: string
       readonly role: Role | ''
@@ -26,7 +32,7 @@ export type CredentialChange =
       readonly mark: number
       readonly spare: string
     }
-  | { readonly do: 'revoke'; readonly kind: CredentialKind; readonly name: string }
+  | { readonly do: 'revoke'; readonly kind: StoredKind; readonly name: string }
   | { readonly do: 'rotate'; readonly key: string }
 
 export type NewCredential = {
@@ -40,7 +46,7 @@ export type NewCredential = {
   /** Unix time of expiry, or 0 for never. */
   readonly expirySeconds?: number
   /** Maximum number of concurrent clients per torrent, or 0 for no limit. */
-  readonly peersMost?: number
+  readonly maxPeers?: number
   readonly madeSeconds: number
   /** A random 32-bit number by which the proposer recognizes its own credential. */
   readonly mark: number
@@ -63,12 +69,12 @@ export function validateCredential(
     return `the name ${JSON.stringify(name)} has control characters, or spaces at its ends`
   if (kind === 'token' && (credential.role === undefined || credential.tokenHash?.length !== 32))
     return 'a token needs a role'
-  if (credential.infoHash != null && (kind !== 'ticket' || credential.infoHash.length !== 20))
-    return 'only a ticket is for one torrent, and by an info_hash of 20 bytes'
+  if (credential.infoHash != null && (kind !== 'passkey' || credential.infoHash.length !== 20))
+    return 'only a passkey is for one torrent, and by an info_hash of 20 bytes'
   if (!isCount(credential.expirySeconds ?? 0))
     return `a ${kind} ends before 2106-02-07, or never: say no time of expiry for that`
-  if (!isCount(credential.peersMost ?? 0) || (credential.peersMost ?? 0) > MAX_PEER_LIMIT)
-    return `${credential.peersMost} peers at once: at most ${MAX_PEER_LIMIT}, or 0 for any number`
+  if (!isCount(credential.maxPeers ?? 0) || (credential.maxPeers ?? 0) > MAX_PEER_LIMIT)
+    return `${credential.maxPeers} peers at once: at most ${MAX_PEER_LIMIT}, or 0 for any number`
   return null
 }
 
@@ -78,18 +84,24 @@ const isCount = (n: number): boolean => Number.isInteger(n) && n >= 0 && n <= 0x
 export function addEntry(credential: NewCredential): Uint8Array {
   const error = validateCredential(credential)
   if (error !== null) throw new RangeError(error)
-  const { kind, name, role = '' as const, expirySeconds = 0, peersMost = 0, madeSeconds, mark } = credential
-  const [infoHash, tokenHash, spare] = [
-    hex(credential.infoHash),
-    hex(credential.tokenHash),
-    hex(credential.spare),
-  ]
-  const fields = { kind, name, infoHash, role, tokenHash, expirySeconds, peersMost, madeSeconds, mark, spare }
-  return entryOf({ do: 'add', ...fields })
+  const { kind, name, role = '' as const, expirySeconds = 0, maxPeers = 0, madeSeconds, mark } = credential
+  return entryOf({
+    do: 'add',
+    kind: toStoredKind(kind),
+    name,
+    infoHash: hex(credential.infoHash),
+    role,
+    tokenHash: hex(credential.tokenHash),
+    expirySeconds,
+    peersMost: maxPeers,
+    madeSeconds,
+    mark,
+    spare: hex(credential.spare),
+  })
 }
 
 export const revokeEntry = (credential: { kind: CredentialKind; name: string }): Uint8Array =>
-  entryOf({ do: 'revoke', kind: credential.kind, name: credential.name })
+  entryOf({ do: 'revoke', kind: toStoredKind(credential.kind), name: credential.name })
 
 /**
  * Returns the entry that rotates the passkey signing key to `key` (32 random bytes). Passkeys signed with the

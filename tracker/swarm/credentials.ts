@@ -40,12 +40,12 @@ export const MAX_CREDENTIAL_NAME_BYTES = 32
 export const KIND_PASSKEY = 1
 export const KEY = 2
 export const TOKEN = 3
-export const KINDS = ['', 'ticket', 'key', 'token'] as const
+export const KINDS = ['', 'passkey', 'key', 'token'] as const
 export const ROLES = ['', 'reader', 'operator', 'admin'] as const
-export type CredentialKind = 'ticket' | 'key' | 'token'
+export type CredentialKind = 'passkey' | 'key' | 'token'
 export type Role = 'reader' | 'operator' | 'admin'
 
-/** Values of the `tickets` setting, as returned by `passkeyMode`. */
+/** Values of the `passkeys` setting, as returned by `passkeyMode`. */
 export const PASSKEYS_OFF = 0
 export const PASSKEYS_REQUIRED = 2
 
@@ -83,7 +83,7 @@ export type Credential = {
   readonly expirySeconds: number
   readonly madeSeconds: number
   /** Maximum number of concurrent clients per torrent, or 0 for no limit. */
-  readonly peersMost: number
+  readonly maxPeers: number
   /** Current number of peers over all torrents. */
   readonly peers: number
   readonly announces: number
@@ -96,10 +96,10 @@ export type Credential = {
 
 /** The secrets from which passkeys and client keys are derived. A key is null until it has been generated. */
 export type CredentialKeys = {
-  /** Generation of `ticketKey`, the passkey signing key. The previous key's generation is one less. */
+  /** Generation of `passkeyKey`, the passkey signing key. The previous key's generation is one less. */
   readonly generation: number
-  readonly ticketKey: Uint8Array | null
-  readonly previousTicketKey: Uint8Array | null
+  readonly passkeyKey: Uint8Array | null
+  readonly previousPasskeyKey: Uint8Array | null
   readonly clientSecret: Uint8Array | null
 }
 
@@ -126,7 +126,7 @@ export class CredentialLookup {
   kind = 0
   number = 0
   expirySeconds = 0
-  peersMost = 0
+  maxPeers = 0
   peers = 0
   allTorrents = false
   readonly infoHash = new Int32Array(HASH_WORDS)
@@ -145,7 +145,7 @@ export class CredentialLookup {
     this.kind = words[R_KIND]! & 0xff
     this.number = number >>> 0
     this.expirySeconds = words[R_EXPIRY]! >>> 0
-    this.peersMost = words[R_MAX_PEERS]!
+    this.maxPeers = words[R_MAX_PEERS]!
     this.peers = words[R_PEERS]!
     let any = 0
     for (let i = 0; i < HASH_WORDS; i++) any |= infoHash[i] = words[R_HASH + i]!
@@ -239,12 +239,12 @@ function credentialOf(store: Store, words: Int32Array<ArrayBuffer>): Credential 
     number: words[R_NUMBER]! >>> 0,
     name: nameIn(words),
     infoHash:
-      kind !== 'ticket' || hash.every((word) => word === 0) ? null : new Uint8Array(hash.slice().buffer),
+      kind !== 'passkey' || hash.every((word) => word === 0) ? null : new Uint8Array(hash.slice().buffer),
     role: ROLES[words[R_KIND]! >>> 8] || null,
     tokenHash: kind === 'token' ? new Uint8Array(words.slice(R_HASH, R_NAME).buffer) : null,
     expirySeconds: words[R_EXPIRY]! >>> 0,
     madeSeconds: words[R_CREATED]! >>> 0,
-    peersMost: words[R_MAX_PEERS]!,
+    maxPeers: words[R_MAX_PEERS]!,
     peers: words[R_PEERS]!,
     announces: words[R_ANNOUNCES]! >>> 0,
     downloadedBytes: amounts[R_DOWN / 2]!,
@@ -281,8 +281,8 @@ export function credentialKeys(store: Store): CredentialKeys {
     }
     const keys = {
       generation: store.control[C_PASSKEY_GENERATION]!,
-      ticketKey: key(0),
-      previousTicketKey: key(1),
+      passkeyKey: key(0),
+      previousPasskeyKey: key(1),
       clientSecret: key(2),
     }
     if ((before & 1) === 0 && credentialsRevision(store) === before) return keys

@@ -198,10 +198,19 @@ export function jsonEntry(kind: number, timeMs: number, value: unknown): Uint8Ar
   return bytes
 }
 
-export const bootstrapEntry = (bootstrap: BootstrapRecord): Uint8Array => jsonEntry(BOOTSTRAP, 0, bootstrap)
+const renameKey = (object: object, from: string, to: string): object =>
+  Object.fromEntries(Object.entries(object).map(([key, value]) => [key === from ? to : key, value]))
+
+/** The log stores the `passkeys` setting under the key `tickets`, which every release reads. */
+const toStored = (settings: Partial<Settings>): object => renameKey(settings, 'passkeys', 'tickets')
+const fromStored = (stored: object): Partial<Settings> => renameKey(stored, 'tickets', 'passkeys')
+
+export const bootstrapEntry = (bootstrap: BootstrapRecord): Uint8Array =>
+  jsonEntry(BOOTSTRAP, 0, { ...bootstrap, settings: toStored(bootstrap.settings) })
 
 /** Returns the entry that updates the given settings and leaves the others unchanged. */
-export const settingsEntry = (settings: Partial<Settings>): Uint8Array => jsonEntry(SETTINGS, 0, settings)
+export const settingsEntry = (settings: Partial<Settings>): Uint8Array =>
+  jsonEntry(SETTINGS, 0, toStored(settings))
 
 /**
  * Returns the entry that raises the cluster version. Propose it only when every member supports that version.
@@ -288,9 +297,18 @@ export function jsonOf(words: Int32Array): unknown {
   return JSON.parse(new TextDecoder().decode(text))
 }
 
+/** Parses the payload of a settings entry. */
+export const settingsOf = (words: Int32Array): Partial<Settings> => fromStored(jsonOf(words) as object)
+
+/** Parses the payload of a bootstrap entry. */
+export function bootstrapOf(words: Int32Array): BootstrapRecord {
+  const stored = jsonOf(words) as BootstrapRecord
+  return { ...stored, settings: fromStored(stored.settings) as Settings }
+}
+
 /** Returns the bootstrap record in `data`, or null if it is another kind of entry. */
 export function readBootstrapRecord(data: Uint8Array): BootstrapRecord | null {
   if (entryKind(data) !== BOOTSTRAP) return null
   const copy = data.slice()
-  return jsonOf(new Int32Array(copy.buffer, 0, copy.length >>> 2)) as BootstrapRecord
+  return bootstrapOf(new Int32Array(copy.buffer, 0, copy.length >>> 2))
 }

@@ -72,7 +72,7 @@ export function openSocketOwner(store: Store, member: number, incarnation: numbe
     Atomics.store(c, C_LIVE_OWNERS, c[C_LIVE_OWNERS]! | (1 << i))
     return 1 << i
   }
-  store.count('homes_refused_full')
+  store.count('websocket_owners_refused_full')
   return 0
 }
 
@@ -120,7 +120,7 @@ function endOwner(store: Store, i: number): void {
   c[C_SOCKET_OWNERS + i * 4 + 3] = ENDED | ROUNDS
   Atomics.store(c, C_LIVE_OWNERS, c[C_LIVE_OWNERS]! & ~(1 << i))
   c[C_ENDED_OWNERS]! |= 1 << i
-  store.count('homes_ended')
+  store.count('websocket_owners_ended')
 }
 
 /**

@@ -3,7 +3,7 @@
 // and ignored, and the proposer checks the result. To stay deterministic, it uses neither randomness nor the
 // local clock.
 
-import type { CredentialChange } from './credential-entry.ts'
+import { type CredentialChange, fromStoredKind } from './credential-entry.ts'
 import {
   CREDENTIALS_FROM,
   credentialsRevision,
@@ -61,7 +61,8 @@ export class Issuing {
     if (this.revision !== credentialsRevision(store)) this.readNames()
     Atomics.add(store.control, C_CREDENTIALS, 1)
     if (change.do === 'add') this.add(change)
-    else if (change.do === 'revoke') this.revoke(keyOf(KINDS.indexOf(change.kind), nameWords(change.name)))
+    else if (change.do === 'revoke')
+      this.revoke(keyOf(KINDS.indexOf(fromStoredKind(change.kind)), nameWords(change.name)))
     else if (change.do === 'rotate') this.rotate(wordsOfHex(change.key, KEY_WORDS))
     Atomics.add(store.control, C_CREDENTIALS, 1)
     this.revision = credentialsRevision(store)
@@ -70,7 +71,7 @@ export class Issuing {
   private add(request: CredentialChange & { do: 'add' }): void {
     const { store } = this
     const c = store.control
-    const kind = KINDS.indexOf(request.kind)
+    const kind = KINDS.indexOf(fromStoredKind(request.kind))
     const name = nameWords(request.name)
     const key = keyOf(kind, name)
     const k = kind <= 0 || name[0] === 0 || this.names.has(key) ? -1 : this.take()

@@ -4,7 +4,7 @@
 
 import { C_SETTINGS } from './layout.ts'
 
-/** Control word of the passkey mode (the `tickets` setting): 0 off, 1 optional, 2 required. */
+/** Control word of the passkey mode (the `passkeys` setting): 0 off, 1 optional, 2 required. */
 export const PASSKEY_MODE_WORD = C_SETTINGS + 7
 
 export type Settings = {
@@ -28,7 +28,7 @@ export type Settings = {
    */
   readonly lsd: boolean
   /** The passkey mode: ignored, checked and accounted if present, or required. Requires cluster version 4. */
-  readonly tickets: 'off' | 'optional' | 'required'
+  readonly passkeys: 'off' | 'optional' | 'required'
 }
 
 export const DEFAULT_SETTINGS: Settings = {
@@ -39,7 +39,7 @@ export const DEFAULT_SETTINGS: Settings = {
   allowPrivate: 'auto',
   publish: 'anyone',
   lsd: false,
-  tickets: 'off',
+  passkeys: 'off',
 }
 
 /** Valid range of each numeric setting, as [min, max]. */
@@ -62,7 +62,7 @@ const settingsToWords = (settings: Settings): number[] => [
   ALLOW_PRIVATE.indexOf(settings.allowPrivate),
   PUBLISH.indexOf(settings.publish),
   settings.lsd ? 1 : 0,
-  PASSKEY_MODES.indexOf(settings.tickets),
+  PASSKEY_MODES.indexOf(settings.passkeys),
 ]
 
 const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
@@ -73,7 +73,7 @@ const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
   allowPrivate: ALLOW_PRIVATE[words[at + 4]!] ?? 'auto',
   publish: PUBLISH[words[at + 5]!] ?? 'anyone',
   lsd: words[at + 6] === 1,
-  tickets: PASSKEY_MODES[words[at + 7]!] ?? 'off',
+  passkeys: PASSKEY_MODES[words[at + 7]!] ?? 'off',
 })
 
 /**
@@ -83,7 +83,7 @@ const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
 export const settingsAt = <S extends Partial<Settings>>(level: number, settings: S): S => ({
   ...settings,
   ...(level < 3 ? { publish: DEFAULT_SETTINGS.publish, lsd: DEFAULT_SETTINGS.lsd } : {}),
-  ...(level < 4 ? { tickets: DEFAULT_SETTINGS.tickets } : {}),
+  ...(level < 4 ? { passkeys: DEFAULT_SETTINGS.passkeys } : {}),
 })
 
 /** Validates the settings. Returns the first error message, or null if they are valid. */
@@ -100,7 +100,7 @@ export function validateSettings(settings: Settings): string | null {
     return `numwantDefault (${settings.numwantDefault}) is above numwantMax (${settings.numwantMax})`
   if (!ALLOW_PRIVATE.includes(settings.allowPrivate)) return `allowPrivate is not one of auto, on, off`
   if (!PUBLISH.includes(settings.publish)) return `publish is not one of anyone, token, nobody`
-  if (!PASSKEY_MODES.includes(settings.tickets)) return `tickets is not one of off, optional, required`
+  if (!PASSKEY_MODES.includes(settings.passkeys)) return `passkeys is not one of off, optional, required`
   if (typeof settings.lsd !== 'boolean') return `lsd is neither true nor false`
   return null
 }

@@ -219,7 +219,7 @@ test('expires a peer after twice the maximum interval unless it refreshes', () =
   assert.ok(touched > 200, `touched once a bucket of ${BUCKET_MS} ms: ${touched}`)
   assert.equal(w.store.peerCount, 1)
   assert.equal(w.store.counter('expired'), 1)
-  assert.equal(w.store.counter('stale_touches'), 0)
+  assert.equal(w.store.counter('stale_refreshes'), 0)
 })
 
 test('a snapshot taken during concurrent changes restores the state at its start', () => {

@@ -83,7 +83,7 @@ export class Table {
     let k = s.torrent(words, hash, guess)
     const passkeysEnabled = passkeyMode(s) !== PASSKEYS_OFF
     if (passkeysEnabled && !this.accounting.admits(words, at, hash)) {
-      s.count('peers_refused_by_ticket')
+      s.count('peers_refused_by_passkey')
       return
     }
     if (k < 0) k = this.create(words, hash)
@@ -313,12 +313,12 @@ export class Table {
     const family = (word & REFRESH_IPV6) !== 0 ? this.store.peers6 : this.store.peers4
     const unit = refreshedUnit(family, word)
     if (unit >= family.pages.top * 64 || refreshWordOf(family, unit) !== word) {
-      this.store.count('stale_touches')
+      this.store.count('stale_refreshes')
       return
     }
     family.guard(unit, 1)
     family.units[unit * family.stride + family.keyLength] = this.store.control[C_BUCKET]!
-    this.store.count('touches')
+    this.store.count('refreshes')
   }
 
   /** Removes a peer. The caller must hold the swarm's seqlock. */

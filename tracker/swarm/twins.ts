@@ -133,7 +133,7 @@ export function rememberTag(
   const counterpart = findTagged(store, k, !v6, tag)
   if (counterpart !== null) {
     countPair(store, k, seeder, counterpart.seeder, 1)
-    store.count('twins')
+    store.count('dual_stack_peers')
   }
   return counterpart?.seeder === true
 }

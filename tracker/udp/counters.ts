@@ -6,7 +6,7 @@ export const UDP_COUNTERS = [
   /** Datagrams received. */
   'received',
   /** Responses passed to the kernel. */
-  'answered',
+  'responses',
   'connects',
   'announces',
   'scrapes',
@@ -25,7 +25,7 @@ export const UDP_COUNTERS = [
   /** Announces for an info_hash that the access lists forbid. They get an error response. */
   'denied',
   /** Announces and scrapes with a missing or invalid passkey. They get an error response. */
-  'refusedTicket',
+  'refusedPasskey',
   /**
    * Announces from a bogon address, or from a private one while those are disabled. They get an error
    * response.
@@ -34,11 +34,11 @@ export const UDP_COUNTERS = [
   /** Announces from non-public addresses: private, loopback, link-local or unroutable. */
   'privateAnnounces',
   /** Refreshes passed to the replica thread. */
-  'touches',
+  'refreshes',
   /** Refreshes dropped because the ring was full. The peer's next announce makes up for them. */
-  'touchesDropped',
+  'refreshesDropped',
   /** Announces that waited for their change to be committed. */
-  'parked',
+  'pending',
   /** Waiting announces that were committed and got a response. */
   'committed',
   /** Waiting announces whose change was rejected. They get an error response. */
@@ -46,15 +46,15 @@ export const UDP_COUNTERS = [
   /** Waiting announces whose outcome is unknown. They get no response. */
   'unknown',
   /** Waiting announces whose outcome arrived after `parkForMs`. They get no response. */
-  'late',
+  'pendingTimedOut',
   /** Announces dropped because too many were waiting for a commit. */
-  'parkedFull',
+  'pendingFull',
   /** Requests that waited for a leader. */
   'waited',
   /** Requests dropped because too many were waiting for a leader. */
   'waitingFull',
   /** Requests dropped because no leader appeared within `parkForMs`. */
-  'waitingLate',
+  'waitingTimedOut',
   /** Responses dropped because the lease expired between building and sending them. */
   'leaseLost',
   /** Announces whose swarm changed during every read attempt. They are treated as changes. */
@@ -100,7 +100,7 @@ export const UDP_COUNTERS = [
   /** Number of interface queues served by AF_XDP. */
   'xdpQueuesNow',
   /** Announces currently waiting for a commit. */
-  'parkedNow',
+  'pendingNow',
   /** Requests currently waiting for a leader. */
   'waitingNow',
 ] as const
@@ -109,7 +109,7 @@ export type UdpCounter = (typeof UDP_COUNTERS)[number]
 const INDEX = Object.fromEntries(UDP_COUNTERS.map((name, i) => [name, i])) as Record<UdpCounter, number>
 
 export const RECEIVED = INDEX.received
-export const RESPONSES = INDEX.answered
+export const RESPONSES = INDEX.responses
 export const CONNECTS = INDEX.connects
 export const ANNOUNCES = INDEX.announces
 export const SCRAPES = INDEX.scrapes
@@ -120,20 +120,20 @@ export const BAD_CONNECTION_ID = INDEX.badConnectionId
 export const MALFORMED = INDEX.malformed
 export const BAD_ACTION = INDEX.badAction
 export const DENIALS = INDEX.denied
-export const REJECTED_PASSKEY = INDEX.refusedTicket
+export const REJECTED_PASSKEY = INDEX.refusedPasskey
 export const REFUSED_ADDRESS = INDEX.refusedAddress
 export const PRIVATE_ANNOUNCES = INDEX.privateAnnounces
-export const REFRESHES_QUEUED = INDEX.touches
-export const REFRESHES_DROPPED = INDEX.touchesDropped
-export const COMMITS_AWAITED = INDEX.parked
+export const REFRESHES_QUEUED = INDEX.refreshes
+export const REFRESHES_DROPPED = INDEX.refreshesDropped
+export const COMMITS_AWAITED = INDEX.pending
 export const COMMITTED = INDEX.committed
 export const REFUSALS = INDEX.refused
 export const UNKNOWNS = INDEX.unknown
-export const COMMIT_TIMEOUTS = INDEX.late
-export const PENDING_FULL = INDEX.parkedFull
+export const COMMIT_TIMEOUTS = INDEX.pendingTimedOut
+export const PENDING_FULL = INDEX.pendingFull
 export const WAITED = INDEX.waited
 export const WAITING_FULL = INDEX.waitingFull
-export const WAITING_TIMEOUTS = INDEX.waitingLate
+export const WAITING_TIMEOUTS = INDEX.waitingTimedOut
 export const LEASE_LOST = INDEX.leaseLost
 export const BUSY_SWARMS = INDEX.busySwarms
 export const SEND_ERRORS = INDEX.sendErrors
@@ -152,7 +152,7 @@ export const SERVED_LAST = INDEX.servedLast
 export const OVER_BUDGET = INDEX.overBudget
 export const NOT_STORED = INDEX.notStored
 export const XDP_QUEUES_NOW = INDEX.xdpQueuesNow
-export const PENDING_NOW = INDEX.parkedNow
+export const PENDING_NOW = INDEX.pendingNow
 export const WAITING_NOW = INDEX.waitingNow
 
 /**

@@ -11,7 +11,7 @@ import {
   EVENT_STOPPED,
   encodeRequest,
 } from '@skep/wire/udp-tracker.ts'
-import { encodePasskey } from '../credentials/ticket.ts'
+import { encodePasskey } from '../credentials/passkey.ts'
 import { ALLOW, changeAccess } from '../swarm/access.ts'
 import { addEntry } from '../swarm/credential-entry.ts'
 import { credentialKeys, credentialNamed } from '../swarm/credentials.ts'
@@ -136,12 +136,12 @@ test('with required passkeys, accepts multicast announces that have one and reje
   const w = setUp()
   w.publish(1, false)
   const spare = new Uint8Array(64).fill(3)
-  w.replica.propose(addEntry({ kind: 'ticket', name: 'ada', madeSeconds: 1, mark: 1, spare }))
-  w.replica.propose(settingsEntry({ lsd: true, tickets: 'required' }))
+  w.replica.propose(addEntry({ kind: 'passkey', name: 'ada', madeSeconds: 1, mark: 1, spare }))
+  w.replica.propose(settingsEntry({ lsd: true, passkeys: 'required' }))
   w.clock[0]! += 1000
-  const { generation, ticketKey } = credentialKeys(w.replica.store)
-  const { number } = credentialNamed(w.replica.store, 'ticket', 'ada')!
-  const passkey = encodePasskey({ key: ticketKey!, generation, number, expirySeconds: 0, infoHash: null })
+  const { generation, passkeyKey } = credentialKeys(w.replica.store)
+  const { number } = credentialNamed(w.replica.store, 'passkey', 'ada')!
+  const passkey = encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null })
   const ask = (url: string): string => {
     const more = { event: EVENT_STARTED, urlData: Buffer.from(url) }
     const [sent] = w.announce(LAN_PEER, 1, more, { to: GROUP, arrivedMs: w.clock[0]! })

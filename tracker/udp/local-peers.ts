@@ -32,8 +32,8 @@ export class LocalPeers {
   /** True if datagram `i` is on behalf of a discovered peer and must be rejected. */
   refuses(inbox: Inbox, i: number): boolean {
     if (!wasSentTo(inbox, i, GROUP_4, LSD_PORT) && !wasSentTo(inbox, i, GROUP_6, LSD_PORT)) return false
-    const { lsd, tickets } = this.store.settings
-    if (!lsd || tickets === 'required') return true
+    const { lsd, passkeys } = this.store.settings
+    if (!lsd || passkeys === 'required') return true
     if (looksLikeConnect(inbox, i)) return false
     const { words, from } = inbox
     const w = i * inbox.strideWords

@@ -100,7 +100,7 @@ test('returns peers to a client with port 0 but does not store it', () => {
   assert.deepEqual(peers('5.6.7.9', { port: 0, infoHash: hash20(2) }), [])
   assert.equal(ask('5.6.7.9', { port: 0, event: 3 })?.kind, 'announce')
   assert.deepEqual(peers('5.6.7.8', { port: 1, event: 0 }), [])
-  assert.equal(count(bench, 'parked'), 1)
+  assert.equal(count(bench, 'pending'), 1)
 })
 
 test('treats unknown events and `paused` as regular announces', () => {
@@ -115,7 +115,7 @@ test('responds to a refresh at once, without a change and with one refresh word 
   const { peers, bench, replica, commit } = tracker()
   peers('5.6.7.8')
   replica.advance(1000)
-  assert.equal(count(bench, 'parked'), 1)
+  assert.equal(count(bench, 'pending'), 1)
   for (let bucket = 0; bucket < 3; bucket++) {
     for (let step = 0; step < 16; step++) replica.advance(1000)
     peers('5.6.7.8', { event: 0 })
@@ -123,21 +123,21 @@ test('responds to a refresh at once, without a change and with one refresh word 
     peers('5.6.7.8', { event: 0 })
     commit()
   }
-  assert.equal(count(bench, 'parked'), 1)
-  assert.equal(count(bench, 'touches'), 3)
+  assert.equal(count(bench, 'pending'), 1)
+  assert.equal(count(bench, 'refreshes'), 3)
 })
 
 test('commits every announce with an event, because the local table may be behind', () => {
   const { ask, bench, replica } = tracker()
   const stopped = ask('5.6.7.8', { event: 3 })
   assert.ok(stopped?.kind === 'announce' && stopped.leechers === 0)
-  assert.equal(count(bench, 'parked'), 1)
+  assert.equal(count(bench, 'pending'), 1)
   ask('5.6.7.8', { event: 2 })
   ask('5.6.7.8', { event: 2 })
   ask('5.6.7.8', { event: 1, left: 0n })
   const again = ask('5.6.7.8', { event: 1, left: 0n })
   assert.ok(again?.kind === 'announce' && again.seeders === 1)
-  assert.equal(count(bench, 'parked'), 5)
+  assert.equal(count(bench, 'pending'), 5)
   assert.equal(replica.store.counter('joins'), 1)
   assert.equal(replica.store.counter('completions'), 1)
 })
@@ -150,8 +150,8 @@ test('a client that sends a new key with every announce, like aria2, refreshes w
     commit()
     for (let step = 0; step < 16; step++) replica.advance(1000)
   }
-  assert.equal(count(bench, 'parked'), 1)
-  assert.equal(count(bench, 'touches'), 49)
+  assert.equal(count(bench, 'pending'), 1)
+  assert.equal(count(bench, 'refreshes'), 49)
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:6881'])
 })
 
@@ -163,9 +163,9 @@ test('rejects a pending announce whose torrent gets denied, but still removes a 
   commit()
   assert.match(errorMessageOf(decode('5.6.7.9', bench.resolve(APPLIED))), /not allowed/)
   assert.match(errorMessageOf(ask('5.6.7.9', { port: 2 })), /not allowed/)
-  assert.equal(count(bench, 'parked'), 2)
+  assert.equal(count(bench, 'pending'), 2)
   assert.match(errorMessageOf(ask('5.6.7.8', { event: 3 })), /not allowed/)
-  assert.equal(count(bench, 'parked'), 3)
+  assert.equal(count(bench, 'pending'), 3)
   assert.equal(replica.store.counter('leaves'), 1)
 })
 
@@ -241,12 +241,12 @@ test('sends an error for a rejected change and nothing for an unknown or timed-o
   const from = '5.6.7.8'
   const sendChange = (port: number) => bench.handle(bytes(from, { port }), raw(from), 1)
   for (let port = 1; port <= 5; port++) assert.equal(sendChange(port), null)
-  assert.equal(count(bench, 'parkedFull'), 2)
+  assert.equal(count(bench, 'pendingFull'), 2)
   assert.match(errorMessageOf(decode(from, bench.resolve(REFUSED))), /try again/)
   assert.equal(bench.resolve(UNKNOWN), null)
   bench.begin(3501, 1800)
   assert.equal(bench.resolve(APPLIED), null)
-  assert.equal(count(bench, 'late'), 1)
+  assert.equal(count(bench, 'pendingTimedOut'), 1)
   assert.equal(bench.parked, 0)
   for (let port = 1; port <= 3; port++) sendChange(port)
   assert.equal(bench.parked, 3)

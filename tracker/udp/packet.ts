@@ -1,7 +1,7 @@
 // The UDP tracker protocol (BEP 15): handles one datagram in place in the batch buffers. This is the hot path
 // and allocates nothing per packet. To prevent amplification, a sender without a valid connection ID never
 // gets more bytes than it sent. The `ip` field is ignored, and BEP 41 options are read only if passkeys are
-// enabled (tickets.ts).
+// enabled (passkeys.ts).
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES, SCRAPE_MOST } from '@skep/wire/udp-tracker.ts'
 import { type Budget, RATE_LIMITED_INTERVAL_SECONDS } from '../budget/budget.ts'
@@ -50,9 +50,9 @@ import {
   TOO_SHORT,
   UNKNOWNS,
 } from './counters.ts'
+import { AUTH_ERRORS, UdpPasskeys } from './passkeys.ts'
 import type { Pending } from './pending.ts'
 import { ADDRESS_WORDS, type Inbox, type Outbox } from './slots.ts'
-import { AUTH_ERRORS, UdpPasskeys } from './tickets.ts'
 import * as bep15 from './words.ts'
 
 const { COMPLETED, IPV6, LEAVE, PUT, peerTag, SEEDER, STARTED } = change
@@ -102,7 +102,7 @@ export class Packets {
   declare private readonly maxScrapeHashes: number
   declare private readonly gate: Gate
   declare private readonly passkeys: UdpPasskeys
-  /** The passkey mode (the `tickets` setting). */
+  /** The passkey mode (the `passkeys` setting). */
   private currentPasskeyMode = PASSKEYS_OFF
   /** True if change records include peer_id, key and transfer totals. */
   private details = false

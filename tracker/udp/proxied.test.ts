@@ -125,12 +125,12 @@ test('without a leader, queues multicast requests and drops them once another me
 test('drops multicast requests that are older than the maximum wait', () => {
   const w = worker()
   assert.deepEqual(w.ask(group(connect(1), 10_000 - 3501)), [])
-  assert.equal(w.count('waitingLate'), 1)
+  assert.equal(w.count('waitingTimedOut'), 1)
   w.control.setLeaseUntil(0)
   w.ask(group(connect(2), 9000))
   w.clock[0] = 12_501
   w.ask()
-  assert.deepEqual([w.count('waitingLate'), w.count('waitingNow')], [2, 0])
+  assert.deepEqual([w.count('waitingTimedOut'), w.count('waitingNow')], [2, 0])
 })
 
 test('drops a response if leadership ends before it is sent', () => {

@@ -318,9 +318,9 @@ export function socketCases(name: string, traits: SocketTraits): void {
     w.replica.holding = true
     for (let i = 0; i < 5; i++) c.sendRaw(c.announceBytes({ infoHash: hash20(9), port: 4000 + i }, 10 + i))
     assert.ok(await c.silence(), 'connects are answered meanwhile')
-    await reaches(w, 'parkedFull', 2)
-    assert.equal(w.workers.counters().parkedFull, 2, 'one slot fewer than the ring has')
-    while (w.workers.counters().parkedNow !== 3) await new Promise(setImmediate)
+    await reaches(w, 'pendingFull', 2)
+    assert.equal(w.workers.counters().pendingFull, 2, 'one slot fewer than the ring has')
+    while (w.workers.counters().pendingNow !== 3) await new Promise(setImmediate)
     const responses = Promise.all([10, 11, 12].map((transaction) => c.expect(transaction)))
     w.replica.holding = false
     await responses
@@ -335,12 +335,12 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const c = await client(w)
     w.replica.holding = true
     c.sendRaw(c.announceBytes({ infoHash: hash20(11) }, 1))
-    while (w.workers.counters().parkedNow < 1) await new Promise(setImmediate)
+    while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
     await new Promise((resolve) => setTimeout(resolve, 5))
     w.replica.holding = false
-    while (w.workers.counters().late < 1) await new Promise(setImmediate)
+    while (w.workers.counters().pendingTimedOut < 1) await new Promise(setImmediate)
     assert.ok(await c.silence())
-    while (w.workers.counters().parkedNow !== 0) await new Promise(setImmediate)
+    while (w.workers.counters().pendingNow !== 0) await new Promise(setImmediate)
     assert.equal(countsOf(await c.scrape([hash20(11)]))[0]!.leechers, 1, 'the change holds nevertheless')
     await end(w)
   })
@@ -350,7 +350,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const c = await client(w)
     w.replica.holding = true
     const response = c.announce({ infoHash: hash20(12) })
-    while (w.workers.counters().parkedNow < 1) await new Promise(setImmediate)
+    while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
     const stopped = w.workers.stop()
     const { sleeps } = w.workers.counters()
     while (w.workers.counters().sleeps < sleeps + 3) await new Promise(setImmediate)

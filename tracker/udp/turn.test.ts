@@ -216,7 +216,7 @@ test('applies the current settings to requests that waited for the replica to ca
   control.setLeaseUntil(0)
   assert.deepEqual(ask(join(id, 2)), [])
   replica.propose(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
-  replica.propose(settingsEntry({ tickets: 'required' }))
+  replica.propose(settingsEntry({ passkeys: 'required' }))
   control.setLeaseUntil(Infinity)
   turn.run()
   assert.deepEqual(summarize(answers()), ['error 2'])

@@ -9,7 +9,7 @@ import { recordOf } from '../swarm/credentials.ts'
 import type { Store } from '../swarm/store.ts'
 import type { Handshake } from './server.ts'
 
-export type RelayedAgents = 'nobody' | 'ticket' | 'anyone'
+export type RelayedAgents = 'nobody' | 'passkey' | 'anyone'
 
 const SIGNED = /(^|&)mac=/
 
@@ -35,14 +35,14 @@ export class AgentGate {
   }
 
   /** Authenticates an agent. Returns the rejection message for its user, or '' if it is admitted. */
-  refusal({ path, query, ticket }: Handshake): string {
+  refusal({ path, query, passkey }: Handshake): string {
     if (this.policy === 'nobody') return 'this tracker relays no agents (--relay-agents)'
     const { gate } = this
     const credential = new PresentedCredential()
-    if (ticket !== null) credential.ticketIn(ticket, 0, ticket.length)
+    if (passkey !== null) credential.passkeyIn(passkey, 0, passkey.length)
     else if (SIGNED.test(query)) credential.signedQuery(path, query, 0, query.length)
-    if (credential.kind === NO_CREDENTIAL && this.policy === 'ticket')
-      return 'this tracker relays agents that show a ticket: --relay takes a personal announce URL'
+    if (credential.kind === NO_CREDENTIAL && this.policy === 'passkey')
+      return 'this tracker relays agents that show a passkey: --relay takes a personal announce URL'
     this.number = credential.kind === NO_CREDENTIAL ? 0 : credential.number
     gate.refresh()
     return AUTH_FAILURE_MESSAGES[gate.judge(credential, new Int32Array(0), 0, 0)]!

@@ -222,7 +222,7 @@ export class AgentSockets {
         webSocket.terminate()
         continue
       }
-      if (!client.stands()) close(webSocket, CLOSE.unauthorized, 'its ticket or key was revoked')
+      if (!client.stands()) close(webSocket, CLOSE.unauthorized, 'its passkey or key was revoked')
       client.answered = false
       webSocket.ping()
       if (known && webSocket.protocol === AGENT_PROTOCOL)

@@ -44,7 +44,7 @@ class Replica {
       const fields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
       const from = { v6: false, words: new Int32Array(4) }
       const share = { from, room: () => true, use: () => {}, later: () => {} }
-      this.sockets.take(socket, { method, path: url, query: '', ticket: null, fields }, rest, share)
+      this.sockets.take(socket, { method, path: url, query: '', passkey: null, fields }, rest, share)
     })
     await once(this.server.listen(0, '127.0.0.1'), 'listening')
     t.after(() => {
@@ -169,9 +169,9 @@ test('rejects an agent that cannot prove its key or is not authorized', async (t
   const impostor = await one.agent(newSecret(), publicOf(newSecret()))
   assert.equal(impostor.readyState === impostor.OPEN, false)
   assert.equal(one.sockets.agentsNow, 0)
-  one.refusal = 'no ticket'
+  one.refusal = 'no passkey'
   const refused = one.dial(AGENT_PROTOCOL)
-  assert.deepEqual(await ended(refused), [CLOSE.unauthorized, 'no ticket'])
+  assert.deepEqual(await ended(refused), [CLOSE.unauthorized, 'no passkey'])
   assert.equal(one.counts.agentsRefused, 1)
 })
 

@@ -169,7 +169,7 @@ class FrontEnd implements WebFrontEnd {
       browsersNow: this.roll.size,
       agentsNow: this.agents.agentsNow,
       agentPagesNow: this.agents.pagesNow,
-      parkedNow: this.tracker.pending.size,
+      pendingNow: this.tracker.pending.size,
       waitingNow: this.tracker.waitingNow,
     }
   }

@@ -36,7 +36,7 @@ class World {
   async open(t: TestContext): Promise<void> {
     this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
       const fields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
-      this.sockets.take(socket, { method, path: url, query: '', ticket: null, fields }, rest, {
+      this.sockets.take(socket, { method, path: url, query: '', passkey: null, fields }, rest, {
         from: { v6: false, words: new Int32Array(4) },
         room: () => this.left > 0,
         use: () => this.left--,
@@ -86,7 +86,7 @@ test('accepts text and binary messages, and closes with 1009 on an oversized one
   socket.send('x'.repeat(1025))
   const [code] = await once(socket, 'close')
   await w.until(() => w.gone === 1)
-  assert.deepEqual([code, w.heard, w.counts.closedFaulty], [1009, ['hello', 'é'], 1])
+  assert.deepEqual([code, w.heard, w.counts.closedProtocolError], [1009, ['hello', 'é'], 1])
 })
 
 test('keeps clients that respond to pings, and closes unresponsive ones and those without torrents', async (t) => {

@@ -40,7 +40,7 @@ export type Handshake = {
   readonly path: string
   readonly query: string
   /** The passkey from the URL, or null if there is none. */
-  readonly ticket: string | null
+  readonly passkey: string | null
   /** Header fields, with lowercase names. */
   readonly fields: readonly (readonly [string, string])[]
 }
@@ -97,23 +97,23 @@ export class WebSockets {
   }
 
   /** Completes the WebSocket handshake. `rest` holds the bytes read after the request. */
-  take(socket: Duplex, { method, path, ticket, fields }: Handshake, rest: Buffer, share: Share): void {
+  take(socket: Duplex, { method, path, passkey, fields }: Handshake, rest: Buffer, share: Share): void {
     const headers: Record<string, string> = {}
     for (const [name, value] of fields)
       headers[name] = headers[name] === undefined ? value : `${headers[name]}, ${value}`
     const request = { method, url: path, headers } as unknown as IncomingMessage
     if (this.stopping) socket.destroy()
     else
-      this.server.handleUpgrade(request, socket, rest, (webSocket) => this.opened(webSocket, ticket, share))
+      this.server.handleUpgrade(request, socket, rest, (webSocket) => this.opened(webSocket, passkey, share))
   }
 
-  private opened(webSocket: WebSocket, ticket: string | null, share: Share): void {
+  private opened(webSocket: WebSocket, passkey: string | null, share: Share): void {
     const { counts, now } = this.o
     counts.sockets++
     const client = new WebSocketClient(webSocket, this.o, share, this.held, now())
-    if (ticket !== null) {
+    if (passkey !== null) {
       client.shown = new PresentedCredential()
-      client.shown.ticketIn(ticket, 0, ticket.length)
+      client.shown.passkeyIn(passkey, 0, passkey.length)
     }
     this.clients.add(client)
     webSocket.once('close', () => {
@@ -186,7 +186,7 @@ class WebSocketClient implements Client {
       this.receivedMs = options.now()
     })
     webSocket.on('error', () => {
-      options.counts.closedFaulty++
+      options.counts.closedProtocolError++
     })
   }
 
@@ -198,7 +198,7 @@ class WebSocketClient implements Client {
     this.all.unheard += sizeOf(data as Buffer)
     if (this.held.length === 1) this.turn()
     else if (this.all.unheard > MAX_QUEUED_BYTES) {
-      this.o.counts.closedFaulty++
+      this.o.counts.closedProtocolError++
       this.end()
     }
   }

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { encodePasskey } from '../credentials/passkey.ts'
 import { PresentedCredential } from '../credentials/shown.ts'
-import { encodePasskey } from '../credentials/ticket.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER } from '../http/local.case.ts'
 import { DENY } from '../swarm/access.ts'
 import { PUT } from '../swarm/change.ts'
@@ -331,22 +331,22 @@ test('at the limit on waiting offers, drops the offers of pending announces and 
 })
 
 test('accounts traffic to a passkey, frees its slot when the socket closes, and removes the peer on revocation', (t) => {
-  const w = new World(t, { level: MAX_CLUSTER_VERSION, settings: { tickets: 'required' } })
+  const w = new World(t, { level: MAX_CLUSTER_VERSION, settings: { passkeys: 'required' } })
   const { store } = w.replica
   const spare = new Uint8Array(64).fill(3)
-  w.replica.propose(addEntry({ kind: 'ticket', name: 'ada', peersMost: 1, madeSeconds: 1, mark: 1, spare }))
-  const { generation, ticketKey } = credentialKeys(store)
-  const ada = () => credentialNamed(store, 'ticket', 'ada')!
-  const text = encodePasskey({ ...ada(), key: ticketKey!, generation })
+  w.replica.propose(addEntry({ kind: 'passkey', name: 'ada', maxPeers: 1, madeSeconds: 1, mark: 1, spare }))
+  const { generation, passkeyKey } = credentialKeys(store)
+  const ada = () => credentialNamed(store, 'passkey', 'ada')!
+  const text = encodePasskey({ ...ada(), key: passkeyKey!, generation })
   const ear = (): FakeClient => {
     const created = new FakeClient()
-    created.shown.ticketIn(text, 0, text.length)
+    created.shown.passkeyIn(text, 0, text.length)
     return created
   }
   const heard = (said: Message[]): unknown => said.map((one) => one['failure reason'] ?? one.action)
   const [ann, bob] = [ear(), ear()]
   assert.deepEqual(heard(w.say(ann, 'ann', { event: 'started' })), ['announce'])
-  assert.deepEqual(heard(w.say(bob, 'bob', { event: 'started' })), ['too many peers with this ticket'])
+  assert.deepEqual(heard(w.say(bob, 'bob', { event: 'started' })), ['too many peers with this passkey'])
   w.pass(60)
   w.say(ann, 'ann', { downloaded: 1000, uploaded: 70 })
   assert.deepEqual([ada().downloadedBytes, ada().uploadedBytes, ada().peers], [1000, 70, 1])
@@ -355,7 +355,7 @@ test('accounts traffic to a passkey, frees its slot when the socket closes, and 
   assert.equal(ada().peers, 0)
   assert.deepEqual(heard(w.say(bob, 'bob', { event: 'started' })), ['announce'])
   assert.equal(store.webPeerCount, 1)
-  w.replica.propose(revokeEntry({ kind: 'ticket', name: 'ada' }))
+  w.replica.propose(revokeEntry({ kind: 'passkey', name: 'ada' }))
   w.pass(17)
   assert.equal(store.webPeerCount, 0)
 })

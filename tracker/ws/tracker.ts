@@ -25,6 +25,7 @@ import { type Control, STOPPING } from '../threads/state.ts'
 import type { WebCounts } from './counters.ts'
 import { JoinLimiter } from './joins.ts'
 import { NO_OFFERS, offersOf, WaitingOffers } from './offers.ts'
+import { WebPasskeys } from './passkeys.ts'
 import {
   type AnnouncedState,
   type Browser,
@@ -34,7 +35,6 @@ import {
   noteSignalFrom,
 } from './roll.ts'
 import { CANNOT_STORE, COMMIT_TIMED_OUT, clusterVersionMessage, RATE_LIMITED_MESSAGE } from './sentences.ts'
-import { WebPasskeys } from './tickets.ts'
 
 /**
  * Maximum announce interval in seconds. It is short because a browser meets other peers only through
@@ -168,7 +168,7 @@ export class WebTracker {
    */
   private rejectClient(client: Client, key: string): void {
     const { counts, roll } = this.o
-    counts.refusedTicket++
+    counts.refusedPasskey++
     const browser = roll.get(key)
     if (browser !== undefined && roll.leave(browser, client)) this.leaving.push(browser)
   }
@@ -183,7 +183,7 @@ export class WebTracker {
       const { seeders, leechers, completed } = announcer
       files.set(infoHash, { seeders, leechers, completed })
     }
-    this.o.counts.answered++
+    this.o.counts.responses++
     client.send(scrapeReply(files, this.intervalSeconds))
   }
 
@@ -193,7 +193,7 @@ export class WebTracker {
     const key = infoHash + peerId
     counts.offers += offers.length
     if (store.level < WEB_FROM) {
-      counts.refusedLevel++
+      counts.refusedClusterVersion++
       this.fail(client, request, clusterVersionMessage(store.level))
       return
     }
@@ -220,7 +220,7 @@ export class WebTracker {
       return
     }
     if (!roll.enter(key, client, request)) {
-      counts.refusedMost++
+      counts.refusedPeerLimit++
       this.fail(client, request, 'as many browsers as may be are here')
       return
     }
@@ -262,7 +262,7 @@ export class WebTracker {
     const { control, counts } = this.o
     const change: Change = { client, key, leaves, offers, sinceMs: nowMs, late: false, tries: 0 }
     if (!control.diskFull && this.pending.add(this.record, change)) {
-      counts.parked++
+      counts.pending++
       // Drop the offers if there is no space. The client's next announce brings new ones.
       if (!this.waitingOffers.add(offers)) {
         counts.undelivered += offers.length
@@ -272,7 +272,7 @@ export class WebTracker {
     }
     if (client === null) return false
     if (control.diskFull) counts.refusedFullDisk++
-    else counts.parkedFull++
+    else counts.pendingFull++
     this.failKey(client, key, control.diskFull ? CANNOT_STORE : 'tracker is busy')
     if (leaves) this.leaving.push({ key })
     return false
@@ -280,7 +280,7 @@ export class WebTracker {
 
   /** Sends the announce response and forwards the offers, using the announcer's last result. */
   private reply(client: Client, key: string, offers: readonly Offer[]): void {
-    this.o.counts.answered++
+    this.o.counts.responses++
     const [infoHash, peerId] = [key.slice(0, 20), key.slice(20)]
     client.send(announceReply(infoHash, this.announcer, this.intervalSeconds))
     const { announcer, nowMs } = this
@@ -405,7 +405,7 @@ export class WebTracker {
       if (!this.respondAfterCommit(sequence, change, client)) return
     } else if (client !== null && !late) {
       if (outcome === REFUSED) counts.refusedFullDisk++
-      else if (outcome !== APPLIED) counts.parkedUnknown++
+      else if (outcome !== APPLIED) counts.pendingUnknown++
       this.failKey(client, key, outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT)
     }
     this.waitingOffers.remove(change.offers)
@@ -451,7 +451,7 @@ export class WebTracker {
     while (this.waiting[0] !== undefined && nowMs - this.waiting[0].sinceMs > parkForMs) {
       const { client, request } = this.waiting.shift()!
       this.waitingOffers.remove(offersOf(request))
-      counts.waitingLate++
+      counts.waitingTimedOut++
       this.fail(client, request, 'tracker has no leader now')
     }
     this.pending.late(nowMs, parkForMs, (change) => {
@@ -459,7 +459,7 @@ export class WebTracker {
       this.waitingOffers.remove(change.offers)
       change.offers = NO_OFFERS
       if (client === null) return
-      counts.parkedLate++
+      counts.pendingTimedOut++
       this.failKey(client, key, COMMIT_TIMED_OUT)
     })
     this.proposeLeaves(nowMs)
@@ -498,7 +498,7 @@ export class WebTracker {
 
   private touch(word: number, nowMs: number): void {
     if (this.refreshes.room(1) < 1) {
-      this.o.counts.touchesDropped++
+      this.o.counts.refreshesDropped++
       return
     }
     this.refreshes.push(word)

@@ -588,10 +588,10 @@ spec:
                         'health-port', 'control-host', 'control-port', 'initial-members', 'join',
                         'peers-file', 'replica-port', 'replica-host', 'replica-address', 'learner',
                         'max-voters', 'prefer-highest', 'keepalive', 'missed', 'consistency', 'data-dir',
-                        'network-key-file', 'purge-on-stop', 'memory', 'allow-private', 'tickets',
-                        'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts', 'replica-tls',
-                        'replica-tls-port', 'replica-tls-cert', 'replica-tls-key', 'replica-tls-ca',
-                        'allow-list', 'deny-list', 'trusted-proxies', 'config'])"
+                        'network-key-file', 'purge-on-stop', 'memory', 'allow-private', 'allow-private-ips',
+                        'tickets', 'passkeys', 'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts',
+                        'replica-tls', 'replica-tls-port', 'replica-tls-cert', 'replica-tls-key',
+                        'replica-tls-ca', 'allow-list', 'deny-list', 'trusted-proxies', 'config'])"
                       message: spec.options contains an option that the operator manages; most such options have their own spec
                         field
                 purgeOnDelete:

@@ -39,7 +39,7 @@ groups:
           description: The certificate has not been renewed. After it expires, clients that verify certificates cannot announce, and replicas that require mutual TLS cannot connect to each other.
           runbook_url: RUNBOOKS#skepcertificateexpiring
       - alert: SkepCertificateUnusable
-        expr: skep_tls_certificate_fault == 1
+        expr: skep_tls_certificate_error == 1
         for: 10m
         labels:
           severity: warning
@@ -74,7 +74,7 @@ groups:
           description: Add replicas, or raise max-http-connections in spec.options.
           runbook_url: RUNBOOKS#skepconnectionsrefused
       - alert: SkepPerIPConnectionLimit
-        expr: increase(skep_http_events_total{event="connections_crowded"}[10m]) > 0
+        expr: increase(skep_http_events_total{event="connections_over_ip_limit"}[10m]) > 0
         for: 10m
         labels:
           severity: warning
@@ -83,7 +83,7 @@ groups:
           description: Either one address is flooding the tracker, or a proxy is missing from the trusted proxies, so all of its clients share one limit.
           runbook_url: RUNBOOKS#skepperipconnectionlimit
       - alert: SkepHTTPBufferLimit
-        expr: increase(skep_http_events_total{event="overheld"}[10m]) > 0
+        expr: increase(skep_http_events_total{event="buffer_limit_exceeded"}[10m]) > 0
         labels:
           severity: warning
         annotations:

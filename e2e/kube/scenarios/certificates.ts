@@ -157,7 +157,7 @@ export const denied: Scenario = {
 
 export const certificates: Scenario = {
   name: 'certificates',
-  what: 'replicas go over to certificates; a certificate and the key of tickets are replaced, and nobody notices',
+  what: 'replicas go over to certificates; a certificate and the passkey signing key are replaced, and nobody notices',
   usual: false,
   lab: true,
   minutes: 16,
@@ -173,13 +173,13 @@ export const certificates: Scenario = {
       const { status, message } = condition(await statusOf(world), 'CertificatesReady')
       return status === 'True' ? undefined : `${status}: ${message}`
     })
-    const { ticket } = await ctl<{ ticket: string }>(
+    const { passkey } = await ctl<{ passkey: string }>(
       world,
-      'tickets',
+      'passkeys',
       'add',
       `e2e-${world.random.below(1 << 30)}`,
     )
-    const users = await startUsers(world, `/t/${ticket}/announce`)
+    const users = await startUsers(world, `/t/${passkey}/announce`)
     try {
       await waitFor('HTTPS answered', 30, async () => {
         const { answered, fault } = await users.report()
@@ -196,8 +196,8 @@ export const certificates: Scenario = {
       await unnoticed(
         world,
         users,
-        'key of tickets rotated',
-        async () => void (await ctl(world, 'tickets', 'rotate')),
+        'passkey signing key rotated',
+        async () => void (await ctl(world, 'passkeys', 'rotate')),
         () => sleep(5000),
       )
     } finally {

@@ -143,7 +143,8 @@ async function levels(world: World): Promise<number[]> {
     ])
     if (done.code !== 0) throw new Error(`${name}: ${done.err.trim()}`)
     // 0.1.0 says nothing of its level, the first one.
-    all.push((JSON.parse(done.out) as { raft: { level?: number } }).raft.level ?? 1)
+    const { raft } = JSON.parse(done.out) as { raft: { clusterVersion?: number; level?: number } }
+    all.push(raft.clusterVersion ?? raft.level ?? 1)
   }
   return all
 }

@@ -1,5 +1,5 @@
 // Creates this member's batches, forwards them to the leader, resends them and resolves them. A leader's own
-// batches are tracked here too. Every batch is reported as applied, rejected, or unknown after `--park-for`.
+// batches are tracked here too. Each is reported as applied, rejected, or unknown after `--request-timeout`.
 // An unknown batch is still resent to each new leader until it is resolved, because later batches can only be
 // applied after it.
 

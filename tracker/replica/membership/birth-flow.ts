@@ -65,7 +65,7 @@ export type BootstrapOptions = {
    * memory, or null if it can.
    */
   readonly refuses: (birth: unknown) => string | null
-  /** `--load`: bootstraps a single-member cluster from a backup. The other initial members then join it. */
+  /** `--restore-from`: bootstraps a single-member cluster from a backup, which the others then join. */
   readonly load?: Load | null
   readonly pause: (ms: number) => Promise<void>
   /** Reports what bootstrap is waiting for, whenever that changes. */
@@ -118,7 +118,7 @@ export class Bootstrap {
   async run(): Promise<Identity> {
     const load = this.o.load ?? null
     if (load !== null && this.identity !== null)
-      this.report(`--load ${load.file} is left alone: this data folder belongs to a cluster already`)
+      this.report(`--restore-from ${load.file} is left alone: this data folder belongs to a cluster already`)
     for (;;) {
       if (this.stopped) throw new BootstrapStopped('stopped before it was a member')
       const step = nextBootstrapStep(await this.facts())
@@ -131,7 +131,7 @@ export class Bootstrap {
       if (step.kind === 'create' && load !== null) {
         if (step.level < this.o.level)
           throw new BootstrapError(
-            `--load ${load.file}: an initial member runs an older version, which cannot read it`,
+            `--restore-from ${load.file}: an initial member runs an older version, which cannot read it`,
           )
         this.identity = await load.begin()
         continue
@@ -150,15 +150,15 @@ export class Bootstrap {
   }
 
   /**
-   * Skips `--load`, because an existing cluster will supply the state. Fails if an earlier load was
+   * Skips `--restore-from`, because an existing cluster will supply the state. Fails if an earlier load was
    * interrupted.
    */
   private skipLoad({ file }: Load): void {
     if (this.loadInterrupted)
       throw new BootstrapError(
-        `--load ${file} was not done when this replica ended, and there is a cluster by now: delete this data folder, then it joins`,
+        `--restore-from ${file} was not done when this replica ended, and there is a cluster by now: delete this data folder, then it joins`,
       )
-    this.report(`--load ${file} is left alone: this replica joins a cluster that is there`)
+    this.report(`--restore-from ${file} is left alone: this replica joins a cluster that is there`)
   }
 
   /** Makes `run` reject before its next step. */

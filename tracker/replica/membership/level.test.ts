@@ -25,8 +25,8 @@ test('the version is raised only if every member was heard recently, supports it
   assert.equal(raise(1, OWN, { heardMsAgo: 2001 }, { heardMsAgo: null }), 'nothing is heard of r1, r2')
   assert.equal(raise(1, OWN, { supports: 1, agrees: 0 }, {}), 'r1 runs an older version')
   assert.equal(raise(1, OWN, { supports: 1 }, { supports: 0 }), 'r1, r2 run an older version')
-  assert.match(raise(1, OWN, {}, { agrees: 0 }), /run for its --raise-level-after: r2$/)
-  assert.match(raise(1, { supports: 2, agrees: 0 }, {}, {}), /run for its --raise-level-after$/)
+  assert.match(raise(1, OWN, {}, { agrees: 0 }), /run for its --raise-cluster-version-after: r2$/)
+  assert.match(raise(1, { supports: 2, agrees: 0 }, {}, {}), /run for its --raise-cluster-version-after$/)
 })
 
 test('the version is not raised twice, before bootstrap, or above what the oldest member supports', () => {

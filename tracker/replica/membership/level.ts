@@ -49,7 +49,7 @@ export const nextVersionUpgrade = (
   if (own.agrees < to || notAgreed.length > 0)
     return {
       to: 0,
-      waits: `every replica has to have run for its --raise-level-after${notAgreed.length > 0 ? `: ${names(notAgreed)}` : ''}`,
+      waits: `every replica has to have run for its --raise-cluster-version-after${notAgreed.length > 0 ? `: ${names(notAgreed)}` : ''}`,
     }
   return { to, waits: '' }
 }

@@ -175,9 +175,9 @@ export declare type StatusResponse = Message<"skep.cluster.v1.StatusResponse"> &
    * What is awaited before this replica is a member of a cluster; empty once it is one. Until then there is no raft, table
    * and disk here, and only Status, Watch, Drain and Stop are to be had.
    *
-   * @generated from field: string birth_awaits = 12;
+   * @generated from field: string bootstrap_pending_reason = 12;
    */
-  birthAwaits: string;
+  bootstrapPendingReason: string;
 
   /**
    * Asked to drain: it does not lead if anybody else can, and is not ready.
@@ -222,9 +222,9 @@ export declare type StatusResponse = Message<"skep.cluster.v1.StatusResponse"> &
   /**
    * The setting of that name; unspecified before the birth.
    *
-   * @generated from field: skep.cluster.v1.TicketMode tickets = 19;
+   * @generated from field: skep.cluster.v1.PasskeyMode passkeys = 19;
    */
-  tickets: TicketMode;
+  passkeys: PasskeyMode;
 
   /**
    * Those that this replica uses; empty: none.
@@ -270,9 +270,9 @@ export declare type Certificate = Message<"skep.cluster.v1.Certificate"> & {
   /**
    * Why the files, as they are now, are not in force; empty where they are.
    *
-   * @generated from field: string fault = 3;
+   * @generated from field: string error = 3;
    */
-  fault: string;
+  error: string;
 };
 
 /**
@@ -344,9 +344,9 @@ export declare type Raft = Message<"skep.cluster.v1.Raft"> & {
   /**
    * What is awaited before the next change of members that nobody has to ask for; empty: nothing.
    *
-   * @generated from field: string awaits = 11;
+   * @generated from field: string pending_reason = 11;
    */
-  awaits: string;
+  pendingReason: string;
 
   /**
    * Why this replica is no member any more; empty while it is one.
@@ -400,16 +400,16 @@ export declare type Raft = Message<"skep.cluster.v1.Raft"> & {
   /**
    * By which rules the log is read: it rises once every member runs a version that knows the next ones, and never falls.
    *
-   * @generated from field: uint32 level = 19;
+   * @generated from field: uint32 cluster_version = 19;
    */
-  level: number;
+  clusterVersion: number;
 
   /**
    * Why it does not rise although this replica knows the next ones; only the leader knows. Empty: nothing is awaited.
    *
-   * @generated from field: string level_awaits = 20;
+   * @generated from field: string cluster_version_pending_reason = 20;
    */
-  levelAwaits: string;
+  clusterVersionPendingReason: string;
 };
 
 /**
@@ -769,14 +769,14 @@ export declare const DiskSchema: GenMessage<Disk>;
  */
 export declare type Load = Message<"skep.cluster.v1.Load"> & {
   /**
-   * @generated from field: uint64 answers = 1;
+   * @generated from field: uint64 responses = 1;
    */
-  answers: bigint;
+  responses: bigint;
 
   /**
-   * @generated from field: double answers_per_second = 2;
+   * @generated from field: double responses_per_second = 2;
    */
-  answersPerSecond: number;
+  responsesPerSecond: number;
 
   /**
    * The interval handed out now, before jitter.
@@ -802,14 +802,14 @@ export declare type Load = Message<"skep.cluster.v1.Load"> & {
    * Batches of changes that were committed and answered since the start, and how long the change of each waited that
    * came first, together, seconds: what clients wait for who are new, or leave.
    *
-   * @generated from field: uint64 answered_batches = 6;
+   * @generated from field: uint64 committed_batches = 6;
    */
-  answeredBatches: bigint;
+  committedBatches: bigint;
 
   /**
-   * @generated from field: double answered_seconds = 7;
+   * @generated from field: double commit_wait_seconds = 7;
    */
-  answeredSeconds: number;
+  commitWaitSeconds: number;
 };
 
 /**
@@ -877,9 +877,9 @@ export declare type Settings = Message<"skep.cluster.v1.Settings"> & {
   numwantMax: number;
 
   /**
-   * @generated from field: skep.cluster.v1.AllowPrivate allow_private = 5;
+   * @generated from field: skep.cluster.v1.AllowPrivateIps allow_private_ips = 5;
    */
-  allowPrivate: AllowPrivate;
+  allowPrivateIps: AllowPrivateIps;
 
   /**
    * Who may say what a torrent is.
@@ -896,9 +896,9 @@ export declare type Settings = Message<"skep.cluster.v1.Settings"> & {
   lsd: boolean;
 
   /**
-   * @generated from field: skep.cluster.v1.TicketMode tickets = 8;
+   * @generated from field: skep.cluster.v1.PasskeyMode passkeys = 8;
    */
-  tickets: TicketMode;
+  passkeys: PasskeyMode;
 };
 
 /**
@@ -962,9 +962,9 @@ export declare type ChangeSettingsRequest = Message<"skep.cluster.v1.ChangeSetti
   numwantMax?: number | undefined;
 
   /**
-   * @generated from field: optional skep.cluster.v1.AllowPrivate allow_private = 5;
+   * @generated from field: optional skep.cluster.v1.AllowPrivateIps allow_private_ips = 5;
    */
-  allowPrivate?: AllowPrivate | undefined;
+  allowPrivateIps?: AllowPrivateIps | undefined;
 
   /**
    * @generated from field: optional skep.cluster.v1.Publishers publish = 6;
@@ -977,9 +977,9 @@ export declare type ChangeSettingsRequest = Message<"skep.cluster.v1.ChangeSetti
   lsd?: boolean | undefined;
 
   /**
-   * @generated from field: optional skep.cluster.v1.TicketMode tickets = 8;
+   * @generated from field: optional skep.cluster.v1.PasskeyMode passkeys = 8;
    */
-  tickets?: TicketMode | undefined;
+  passkeys?: PasskeyMode | undefined;
 };
 
 /**
@@ -1204,9 +1204,9 @@ export declare type Talker = Message<"skep.cluster.v1.Talker"> & {
   share: number;
 
   /**
-   * @generated from field: skep.cluster.v1.Fate fate = 4;
+   * @generated from field: skep.cluster.v1.Action action = 4;
    */
-  fate: Fate;
+  action: Action;
 };
 
 /**
@@ -1592,9 +1592,9 @@ export declare type SaveSnapshotResponse = Message<"skep.cluster.v1.SaveSnapshot
   /**
    * Of the file, in order.
    *
-   * @generated from field: bytes piece = 1;
+   * @generated from field: bytes chunk = 1;
    */
-  piece: Uint8Array;
+  chunk: Uint8Array;
 
   /**
    * Bytes of the whole, about; in each message the same.
@@ -1624,16 +1624,16 @@ export declare type RestoreSwarmsRequest = Message<"skep.cluster.v1.RestoreSwarm
   /**
    * The next sheet (tracker/swarm/sheets.ts), little-endian words; the last message has none.
    *
-   * @generated from field: bytes sheet = 2;
+   * @generated from field: bytes chunk = 2;
    */
-  sheet: Uint8Array;
+  chunk: Uint8Array;
 
   /**
    * In the last message: how many there were.
    *
-   * @generated from field: optional uint32 sheets = 3;
+   * @generated from field: optional uint32 chunk_count = 3;
    */
-  sheets?: number | undefined;
+  chunkCount?: number | undefined;
 };
 
 /**
@@ -1855,9 +1855,9 @@ export declare type ChangeConfigurationResponse = Message<"skep.cluster.v1.Chang
 export declare const ChangeConfigurationResponseSchema: GenMessage<ChangeConfigurationResponse>;
 
 /**
- * @generated from message skep.cluster.v1.Ticket
+ * @generated from message skep.cluster.v1.Passkey
  */
-export declare type Ticket = Message<"skep.cluster.v1.Ticket"> & {
+export declare type Passkey = Message<"skep.cluster.v1.Passkey"> & {
   /**
    * Of whom or what it is for; at most 32 bytes.
    *
@@ -1882,16 +1882,16 @@ export declare type Ticket = Message<"skep.cluster.v1.Ticket"> & {
   /**
    * Clients that it lets into a torrent at once; 0: any number.
    *
-   * @generated from field: uint32 peers_most = 4;
+   * @generated from field: uint32 max_peers = 4;
    */
-  peersMost: number;
+  maxPeers: number;
 
   /**
    * Unix time, seconds.
    *
-   * @generated from field: uint64 made_at = 5;
+   * @generated from field: uint64 created_at = 5;
    */
-  madeAt: bigint;
+  createdAt: bigint;
 
   /**
    * Peers there are with it now.
@@ -1926,17 +1926,17 @@ export declare type Ticket = Message<"skep.cluster.v1.Ticket"> & {
 };
 
 /**
- * Describes the message skep.cluster.v1.Ticket.
- * Use `create(TicketSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.Passkey.
+ * Use `create(PasskeySchema)` to create a new message.
  */
-export declare const TicketSchema: GenMessage<Ticket>;
+export declare const PasskeySchema: GenMessage<Passkey>;
 
 /**
- * @generated from message skep.cluster.v1.ListTicketsRequest
+ * @generated from message skep.cluster.v1.ListPasskeysRequest
  */
-export declare type ListTicketsRequest = Message<"skep.cluster.v1.ListTicketsRequest"> & {
+export declare type ListPasskeysRequest = Message<"skep.cluster.v1.ListPasskeysRequest"> & {
   /**
-   * Tickets a page; 0, and more than 1000: 1000.
+   * Passkeys a page; 0, and more than 1000: 1000.
    *
    * @generated from field: uint32 page_size = 1;
    */
@@ -1951,21 +1951,21 @@ export declare type ListTicketsRequest = Message<"skep.cluster.v1.ListTicketsReq
 };
 
 /**
- * Describes the message skep.cluster.v1.ListTicketsRequest.
- * Use `create(ListTicketsRequestSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.ListPasskeysRequest.
+ * Use `create(ListPasskeysRequestSchema)` to create a new message.
  */
-export declare const ListTicketsRequestSchema: GenMessage<ListTicketsRequest>;
+export declare const ListPasskeysRequestSchema: GenMessage<ListPasskeysRequest>;
 
 /**
- * @generated from message skep.cluster.v1.ListTicketsResponse
+ * @generated from message skep.cluster.v1.ListPasskeysResponse
  */
-export declare type ListTicketsResponse = Message<"skep.cluster.v1.ListTicketsResponse"> & {
+export declare type ListPasskeysResponse = Message<"skep.cluster.v1.ListPasskeysResponse"> & {
   /**
    * In no order that counts.
    *
-   * @generated from field: repeated skep.cluster.v1.Ticket tickets = 1;
+   * @generated from field: repeated skep.cluster.v1.Passkey passkeys = 1;
    */
-  tickets: Ticket[];
+  passkeys: Passkey[];
 
   /**
    * Empty: this was the last page.
@@ -1976,15 +1976,15 @@ export declare type ListTicketsResponse = Message<"skep.cluster.v1.ListTicketsRe
 };
 
 /**
- * Describes the message skep.cluster.v1.ListTicketsResponse.
- * Use `create(ListTicketsResponseSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.ListPasskeysResponse.
+ * Use `create(ListPasskeysResponseSchema)` to create a new message.
  */
-export declare const ListTicketsResponseSchema: GenMessage<ListTicketsResponse>;
+export declare const ListPasskeysResponseSchema: GenMessage<ListPasskeysResponse>;
 
 /**
- * @generated from message skep.cluster.v1.GetTicketRequest
+ * @generated from message skep.cluster.v1.GetPasskeyRequest
  */
-export declare type GetTicketRequest = Message<"skep.cluster.v1.GetTicketRequest"> & {
+export declare type GetPasskeyRequest = Message<"skep.cluster.v1.GetPasskeyRequest"> & {
   /**
    * @generated from field: string name = 1;
    */
@@ -1992,19 +1992,19 @@ export declare type GetTicketRequest = Message<"skep.cluster.v1.GetTicketRequest
 };
 
 /**
- * Describes the message skep.cluster.v1.GetTicketRequest.
- * Use `create(GetTicketRequestSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.GetPasskeyRequest.
+ * Use `create(GetPasskeyRequestSchema)` to create a new message.
  */
-export declare const GetTicketRequestSchema: GenMessage<GetTicketRequest>;
+export declare const GetPasskeyRequestSchema: GenMessage<GetPasskeyRequest>;
 
 /**
- * @generated from message skep.cluster.v1.GetTicketResponse
+ * @generated from message skep.cluster.v1.GetPasskeyResponse
  */
-export declare type GetTicketResponse = Message<"skep.cluster.v1.GetTicketResponse"> & {
+export declare type GetPasskeyResponse = Message<"skep.cluster.v1.GetPasskeyResponse"> & {
   /**
-   * @generated from field: skep.cluster.v1.Ticket ticket = 1;
+   * @generated from field: skep.cluster.v1.Passkey passkey = 1;
    */
-  ticket?: Ticket | undefined;
+  passkey?: Passkey | undefined;
 
   /**
    * What stands in the announce URL: /t/TEXT/announce, or ?t=TEXT.
@@ -2015,17 +2015,17 @@ export declare type GetTicketResponse = Message<"skep.cluster.v1.GetTicketRespon
 };
 
 /**
- * Describes the message skep.cluster.v1.GetTicketResponse.
- * Use `create(GetTicketResponseSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.GetPasskeyResponse.
+ * Use `create(GetPasskeyResponseSchema)` to create a new message.
  */
-export declare const GetTicketResponseSchema: GenMessage<GetTicketResponse>;
+export declare const GetPasskeyResponseSchema: GenMessage<GetPasskeyResponse>;
 
 /**
- * @generated from message skep.cluster.v1.AddTicketRequest
+ * @generated from message skep.cluster.v1.AddPasskeyRequest
  */
-export declare type AddTicketRequest = Message<"skep.cluster.v1.AddTicketRequest"> & {
+export declare type AddPasskeyRequest = Message<"skep.cluster.v1.AddPasskeyRequest"> & {
   /**
-   * At most 32 bytes of UTF-8; no other ticket has it.
+   * At most 32 bytes of UTF-8; no other passkey has it.
    *
    * @generated from field: string name = 1;
    */
@@ -2048,28 +2048,28 @@ export declare type AddTicketRequest = Message<"skep.cluster.v1.AddTicketRequest
   /**
    * Clients at once in each torrent; 0: any number.
    *
-   * @generated from field: uint32 peers_most = 4;
+   * @generated from field: uint32 max_peers = 4;
    */
-  peersMost: number;
+  maxPeers: number;
 };
 
 /**
- * Describes the message skep.cluster.v1.AddTicketRequest.
- * Use `create(AddTicketRequestSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.AddPasskeyRequest.
+ * Use `create(AddPasskeyRequestSchema)` to create a new message.
  */
-export declare const AddTicketRequestSchema: GenMessage<AddTicketRequest>;
+export declare const AddPasskeyRequestSchema: GenMessage<AddPasskeyRequest>;
 
 /**
- * @generated from message skep.cluster.v1.AddTicketResponse
+ * @generated from message skep.cluster.v1.AddPasskeyResponse
  */
-export declare type AddTicketResponse = Message<"skep.cluster.v1.AddTicketResponse"> & {
+export declare type AddPasskeyResponse = Message<"skep.cluster.v1.AddPasskeyResponse"> & {
   /**
-   * @generated from field: skep.cluster.v1.Ticket ticket = 1;
+   * @generated from field: skep.cluster.v1.Passkey passkey = 1;
    */
-  ticket?: Ticket | undefined;
+  passkey?: Passkey | undefined;
 
   /**
-   * As in GetTicketResponse.
+   * As in GetPasskeyResponse.
    *
    * @generated from field: string text = 2;
    */
@@ -2077,15 +2077,15 @@ export declare type AddTicketResponse = Message<"skep.cluster.v1.AddTicketRespon
 };
 
 /**
- * Describes the message skep.cluster.v1.AddTicketResponse.
- * Use `create(AddTicketResponseSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.AddPasskeyResponse.
+ * Use `create(AddPasskeyResponseSchema)` to create a new message.
  */
-export declare const AddTicketResponseSchema: GenMessage<AddTicketResponse>;
+export declare const AddPasskeyResponseSchema: GenMessage<AddPasskeyResponse>;
 
 /**
- * @generated from message skep.cluster.v1.RevokeTicketRequest
+ * @generated from message skep.cluster.v1.RevokePasskeyRequest
  */
-export declare type RevokeTicketRequest = Message<"skep.cluster.v1.RevokeTicketRequest"> & {
+export declare type RevokePasskeyRequest = Message<"skep.cluster.v1.RevokePasskeyRequest"> & {
   /**
    * @generated from field: string name = 1;
    */
@@ -2093,39 +2093,39 @@ export declare type RevokeTicketRequest = Message<"skep.cluster.v1.RevokeTicketR
 };
 
 /**
- * Describes the message skep.cluster.v1.RevokeTicketRequest.
- * Use `create(RevokeTicketRequestSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.RevokePasskeyRequest.
+ * Use `create(RevokePasskeyRequestSchema)` to create a new message.
  */
-export declare const RevokeTicketRequestSchema: GenMessage<RevokeTicketRequest>;
+export declare const RevokePasskeyRequestSchema: GenMessage<RevokePasskeyRequest>;
 
 /**
- * @generated from message skep.cluster.v1.RevokeTicketResponse
+ * @generated from message skep.cluster.v1.RevokePasskeyResponse
  */
-export declare type RevokeTicketResponse = Message<"skep.cluster.v1.RevokeTicketResponse"> & {
+export declare type RevokePasskeyResponse = Message<"skep.cluster.v1.RevokePasskeyResponse"> & {
 };
 
 /**
- * Describes the message skep.cluster.v1.RevokeTicketResponse.
- * Use `create(RevokeTicketResponseSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.RevokePasskeyResponse.
+ * Use `create(RevokePasskeyResponseSchema)` to create a new message.
  */
-export declare const RevokeTicketResponseSchema: GenMessage<RevokeTicketResponse>;
+export declare const RevokePasskeyResponseSchema: GenMessage<RevokePasskeyResponse>;
 
 /**
- * @generated from message skep.cluster.v1.RotateTicketKeyRequest
+ * @generated from message skep.cluster.v1.RotatePasskeyKeyRequest
  */
-export declare type RotateTicketKeyRequest = Message<"skep.cluster.v1.RotateTicketKeyRequest"> & {
+export declare type RotatePasskeyKeyRequest = Message<"skep.cluster.v1.RotatePasskeyKeyRequest"> & {
 };
 
 /**
- * Describes the message skep.cluster.v1.RotateTicketKeyRequest.
- * Use `create(RotateTicketKeyRequestSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.RotatePasskeyKeyRequest.
+ * Use `create(RotatePasskeyKeyRequestSchema)` to create a new message.
  */
-export declare const RotateTicketKeyRequestSchema: GenMessage<RotateTicketKeyRequest>;
+export declare const RotatePasskeyKeyRequestSchema: GenMessage<RotatePasskeyKeyRequest>;
 
 /**
- * @generated from message skep.cluster.v1.RotateTicketKeyResponse
+ * @generated from message skep.cluster.v1.RotatePasskeyKeyResponse
  */
-export declare type RotateTicketKeyResponse = Message<"skep.cluster.v1.RotateTicketKeyResponse"> & {
+export declare type RotatePasskeyKeyResponse = Message<"skep.cluster.v1.RotatePasskeyKeyResponse"> & {
   /**
    * Of the new key; the texts of this one and of the one before are good.
    *
@@ -2135,10 +2135,10 @@ export declare type RotateTicketKeyResponse = Message<"skep.cluster.v1.RotateTic
 };
 
 /**
- * Describes the message skep.cluster.v1.RotateTicketKeyResponse.
- * Use `create(RotateTicketKeyResponseSchema)` to create a new message.
+ * Describes the message skep.cluster.v1.RotatePasskeyKeyResponse.
+ * Use `create(RotatePasskeyKeyResponseSchema)` to create a new message.
  */
-export declare const RotateTicketKeyResponseSchema: GenMessage<RotateTicketKeyResponse>;
+export declare const RotatePasskeyKeyResponseSchema: GenMessage<RotatePasskeyKeyResponse>;
 
 /**
  * @generated from message skep.cluster.v1.Key
@@ -2157,9 +2157,9 @@ export declare type Key = Message<"skep.cluster.v1.Key"> & {
   expiresAt: bigint;
 
   /**
-   * @generated from field: uint64 made_at = 3;
+   * @generated from field: uint64 created_at = 3;
    */
-  madeAt: bigint;
+  createdAt: bigint;
 
   /**
    * Since the last announce that it signed, seconds; absent: there was none.
@@ -2323,9 +2323,9 @@ export declare type Token = Message<"skep.cluster.v1.Token"> & {
   expiresAt: bigint;
 
   /**
-   * @generated from field: uint64 made_at = 4;
+   * @generated from field: uint64 created_at = 4;
    */
-  madeAt: bigint;
+  createdAt: bigint;
 };
 
 /**
@@ -2525,36 +2525,36 @@ export enum State {
 export declare const StateSchema: GenEnum<State>;
 
 /**
- * @generated from enum skep.cluster.v1.AllowPrivate
+ * @generated from enum skep.cluster.v1.AllowPrivateIps
  */
-export enum AllowPrivate {
+export enum AllowPrivateIps {
   /**
-   * @generated from enum value: ALLOW_PRIVATE_UNSPECIFIED = 0;
+   * @generated from enum value: ALLOW_PRIVATE_IPS_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
    * Private peers are shown to private askers only.
    *
-   * @generated from enum value: ALLOW_PRIVATE_AUTO = 1;
+   * @generated from enum value: ALLOW_PRIVATE_IPS_AUTO = 1;
    */
   AUTO = 1,
 
   /**
-   * @generated from enum value: ALLOW_PRIVATE_ON = 2;
+   * @generated from enum value: ALLOW_PRIVATE_IPS_ON = 2;
    */
   ON = 2,
 
   /**
-   * @generated from enum value: ALLOW_PRIVATE_OFF = 3;
+   * @generated from enum value: ALLOW_PRIVATE_IPS_OFF = 3;
    */
   OFF = 3,
 }
 
 /**
- * Describes the enum skep.cluster.v1.AllowPrivate.
+ * Describes the enum skep.cluster.v1.AllowPrivateIps.
  */
-export declare const AllowPrivateSchema: GenEnum<AllowPrivate>;
+export declare const AllowPrivateIpsSchema: GenEnum<AllowPrivateIps>;
 
 /**
  * @generated from enum skep.cluster.v1.Publishers
@@ -2589,40 +2589,40 @@ export enum Publishers {
 export declare const PublishersSchema: GenEnum<Publishers>;
 
 /**
- * @generated from enum skep.cluster.v1.TicketMode
+ * @generated from enum skep.cluster.v1.PasskeyMode
  */
-export enum TicketMode {
+export enum PasskeyMode {
   /**
-   * @generated from enum value: TICKET_MODE_UNSPECIFIED = 0;
+   * @generated from enum value: PASSKEY_MODE_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * Nobody looks at tickets.
+   * Nobody looks at passkeys.
    *
-   * @generated from enum value: TICKET_MODE_OFF = 1;
+   * @generated from enum value: PASSKEY_MODE_OFF = 1;
    */
   OFF = 1,
 
   /**
    * Who has none is served, who has one is counted, and who has an invalid one is refused.
    *
-   * @generated from enum value: TICKET_MODE_OPTIONAL = 2;
+   * @generated from enum value: PASSKEY_MODE_OPTIONAL = 2;
    */
   OPTIONAL = 2,
 
   /**
-   * Only who has a ticket is served.
+   * Only who has a passkey is served.
    *
-   * @generated from enum value: TICKET_MODE_REQUIRED = 3;
+   * @generated from enum value: PASSKEY_MODE_REQUIRED = 3;
    */
   REQUIRED = 3,
 }
 
 /**
- * Describes the enum skep.cluster.v1.TicketMode.
+ * Describes the enum skep.cluster.v1.PasskeyMode.
  */
-export declare const TicketModeSchema: GenEnum<TicketMode>;
+export declare const PasskeyModeSchema: GenEnum<PasskeyMode>;
 
 /**
  * @generated from enum skep.cluster.v1.AccessList
@@ -2700,36 +2700,36 @@ export declare const AccessOperationSchema: GenEnum<AccessOperation>;
 /**
  * What becomes of what a network sends.
  *
- * @generated from enum skep.cluster.v1.Fate
+ * @generated from enum skep.cluster.v1.Action
  */
-export enum Fate {
+export enum Action {
   /**
-   * @generated from enum value: FATE_UNSPECIFIED = 0;
+   * @generated from enum value: ACTION_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
 
   /**
-   * @generated from enum value: FATE_SERVED = 1;
+   * @generated from enum value: ACTION_SERVED = 1;
    */
   SERVED = 1,
 
   /**
    * It sends most while there is not enough for all: held to a share.
    *
-   * @generated from enum value: FATE_HELD = 2;
+   * @generated from enum value: ACTION_RATE_LIMITED = 2;
    */
-  HELD = 2,
+  RATE_LIMITED = 2,
 
   /**
-   * @generated from enum value: FATE_DENIED = 3;
+   * @generated from enum value: ACTION_DENIED = 3;
    */
   DENIED = 3,
 }
 
 /**
- * Describes the enum skep.cluster.v1.Fate.
+ * Describes the enum skep.cluster.v1.Action.
  */
-export declare const FateSchema: GenEnum<Fate>;
+export declare const ActionSchema: GenEnum<Action>;
 
 /**
  * @generated from enum skep.cluster.v1.OwnFault
@@ -2809,7 +2809,7 @@ export enum TokenRole {
   READER = 1,
 
   /**
-   * Runs the tracker: settings, access lists, tickets, snapshots, draining, who leads.
+   * Runs the tracker: settings, access lists, passkeys, snapshots, draining, who leads.
    *
    * @generated from enum value: TOKEN_ROLE_OPERATOR = 2;
    */
@@ -3047,54 +3047,54 @@ export declare const Cluster: GenService<{
     output: typeof ChangeConfigurationResponseSchema;
   },
   /**
-   * The tickets by which unchanged clients are let in, with what came by each. A ticket's text is not told.
+   * The passkeys by which unchanged clients are let in, with what came by each. A passkey's text is not told.
    *
-   * @generated from rpc skep.cluster.v1.Cluster.ListTickets
+   * @generated from rpc skep.cluster.v1.Cluster.ListPasskeys
    */
-  listTickets: {
+  listPasskeys: {
     methodKind: "unary";
-    input: typeof ListTicketsRequestSchema;
-    output: typeof ListTicketsResponseSchema;
+    input: typeof ListPasskeysRequestSchema;
+    output: typeof ListPasskeysResponseSchema;
   },
   /**
-   * One ticket with its text: also after the ticket key was rotated.
+   * One passkey with its text: also after the passkey key was rotated.
    *
-   * @generated from rpc skep.cluster.v1.Cluster.GetTicket
+   * @generated from rpc skep.cluster.v1.Cluster.GetPasskey
    */
-  getTicket: {
+  getPasskey: {
     methodKind: "unary";
-    input: typeof GetTicketRequestSchema;
-    output: typeof GetTicketResponseSchema;
+    input: typeof GetPasskeyRequestSchema;
+    output: typeof GetPasskeyResponseSchema;
   },
   /**
-   * Makes a ticket; only the leader does it, as all changes of credentials. Answered when it is committed.
+   * Makes a passkey; only the leader does it, as all changes of credentials. Answered when it is committed.
    *
-   * @generated from rpc skep.cluster.v1.Cluster.AddTicket
+   * @generated from rpc skep.cluster.v1.Cluster.AddPasskey
    */
-  addTicket: {
+  addPasskey: {
     methodKind: "unary";
-    input: typeof AddTicketRequestSchema;
-    output: typeof AddTicketResponseSchema;
+    input: typeof AddPasskeyRequestSchema;
+    output: typeof AddPasskeyResponseSchema;
   },
   /**
-   * A ticket is refused from now on, by every replica as soon as it has applied that.
+   * A passkey is refused from now on, by every replica as soon as it has applied that.
    *
-   * @generated from rpc skep.cluster.v1.Cluster.RevokeTicket
+   * @generated from rpc skep.cluster.v1.Cluster.RevokePasskey
    */
-  revokeTicket: {
+  revokePasskey: {
     methodKind: "unary";
-    input: typeof RevokeTicketRequestSchema;
-    output: typeof RevokeTicketResponseSchema;
+    input: typeof RevokePasskeyRequestSchema;
+    output: typeof RevokePasskeyResponseSchema;
   },
   /**
-   * Draws a new key for the texts of tickets. Those made with the last one stay good until the next time.
+   * Draws a new key for the texts of passkeys. Those made with the last one stay good until the next time.
    *
-   * @generated from rpc skep.cluster.v1.Cluster.RotateTicketKey
+   * @generated from rpc skep.cluster.v1.Cluster.RotatePasskeyKey
    */
-  rotateTicketKey: {
+  rotatePasskeyKey: {
     methodKind: "unary";
-    input: typeof RotateTicketKeyRequestSchema;
-    output: typeof RotateTicketKeyResponseSchema;
+    input: typeof RotatePasskeyKeyRequestSchema;
+    output: typeof RotatePasskeyKeyResponseSchema;
   },
   /**
    * The keys by which agents sign. Their secrets are not told.

@@ -73,9 +73,9 @@ export declare type AnnounceRequest = Message<"skep.tracker.v1.AnnounceRequest">
   /**
    * Of a private tracker: what its owner has given the caller; empty: none, or the call is signed.
    *
-   * @generated from field: string ticket = 10;
+   * @generated from field: string passkey = 10;
    */
-  ticket: string;
+  passkey: string;
 
   /**
    * What the caller is called beside its address. The replica that is asked shows it to admins, nobody else.
@@ -232,9 +232,9 @@ export declare type ScrapeRequest = Message<"skep.tracker.v1.ScrapeRequest"> & {
   /**
    * As in an announce.
    *
-   * @generated from field: string ticket = 2;
+   * @generated from field: string passkey = 2;
    */
-  ticket: string;
+  passkey: string;
 };
 
 /**
@@ -352,9 +352,9 @@ export declare type PublishRequest = Message<"skep.tracker.v1.PublishRequest"> &
   key: number;
 
   /**
-   * @generated from field: string ticket = 10;
+   * @generated from field: string passkey = 10;
    */
-  ticket: string;
+  passkey: string;
 };
 
 /**
@@ -667,9 +667,9 @@ export declare type WatchSwarmsRequest = Message<"skep.tracker.v1.WatchSwarmsReq
   peersFrom: number;
 
   /**
-   * @generated from field: uint32 peers_most = 6;
+   * @generated from field: uint32 max_peers = 6;
    */
-  peersMost: number;
+  maxPeers: number;
 };
 
 /**
@@ -686,9 +686,9 @@ export declare type WatchSwarmsResponse = Message<"skep.tracker.v1.WatchSwarmsRe
    * What was said before is void, and all is said from the beginning: in the first message, and in the first one
    * after too much was missed.
    *
-   * @generated from field: bool anew = 1;
+   * @generated from field: bool reset = 1;
    */
-  anew: boolean;
+  reset: boolean;
 
   /**
    * The next message belongs to this one, and comes at once.

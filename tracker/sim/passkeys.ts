@@ -4,7 +4,7 @@
 
 import type { Random } from '@skep/testing/random.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
-import { encodePasskey } from '../credentials/ticket.ts'
+import { encodePasskey } from '../credentials/passkey.ts'
 import type { Member } from '../replica/member.ts'
 import { addEntry } from '../swarm/credential-entry.ts'
 import {
@@ -42,17 +42,17 @@ export class SimulatedPasskey {
     if (!this.on || canary !== null || this.text !== null || store.level < CREDENTIALS_FROM) return
     if (passkeyMode(store) === PASSKEYS_OFF) {
       this.enabledLater = true
-      void member.propose(settingsEntry({ tickets: 'optional' }))
+      void member.propose(settingsEntry({ passkeys: 'optional' }))
       return
     }
-    const passkey = credentialNamed(store, 'ticket', NAME)
+    const passkey = credentialNamed(store, 'passkey', NAME)
     if (passkey === null) {
       const spare = random.bytes(64)
-      void member.propose(addEntry({ kind: 'ticket', name: NAME, madeSeconds: 0, mark: 0, spare }))
+      void member.propose(addEntry({ kind: 'passkey', name: NAME, madeSeconds: 0, mark: 0, spare }))
       return
     }
-    const { generation, ticketKey } = credentialKeys(store)
-    this.text = encodePasskey({ ...passkey, key: ticketKey!, generation })
+    const { generation, passkeyKey } = credentialKeys(store)
+    this.text = encodePasskey({ ...passkey, key: passkeyKey!, generation })
   }
 
   /** Returns the passkey for a client that starts now, or null if there is none yet. */
@@ -67,15 +67,15 @@ export class SimulatedPasskey {
 export class TransferCounter {
   urlData = new Uint8Array(0)
   peerId: Uint8Array
-  private readonly tickets: SimulatedPasskey
+  private readonly passkeys: SimulatedPasskey
   private readonly random: Random
   private reported: ByteTotals = { down: 0, up: 0 }
   private told: ByteTotals = { down: 0, up: 0 }
   /** True once its `started` announce was acknowledged. */
   private startAcknowledged = false
 
-  constructor(tickets: SimulatedPasskey, random: Random, peerId: Uint8Array) {
-    this.tickets = tickets
+  constructor(passkeys: SimulatedPasskey, random: Random, peerId: Uint8Array) {
+    this.passkeys = passkeys
     this.random = random
     this.peerId = peerId
   }
@@ -87,7 +87,7 @@ export class TransferCounter {
   say(event: number, nowMs: number): { downloaded: bigint; uploaded: bigint } {
     const { random, reported: said } = this
     if (event === EVENT_STARTED) {
-      const passkey = this.tickets.at(nowMs)
+      const passkey = this.passkeys.at(nowMs)
       this.startAcknowledged = false
       this.reported = { down: 0, up: 0 }
       this.told = { down: 0, up: 0 }
@@ -103,10 +103,10 @@ export class TransferCounter {
 
   /** Records that the last announce was acknowledged. */
   heard(): void {
-    const { reported: said, told, tickets } = this
+    const { reported: said, told, passkeys } = this
     this.startAcknowledged = true
-    tickets.told.down += said.down - told.down
-    tickets.told.up += said.up - told.up
+    passkeys.told.down += said.down - told.down
+    passkeys.told.up += said.up - told.up
     this.told = { ...said }
   }
 }
@@ -132,11 +132,11 @@ export class Account {
 
   /** Compares the account with a table's. Returns the difference, or null if they agree. */
   fault(store: Store): string | null {
-    const passkey = credentialNamed(store, 'ticket', NAME)
+    const passkey = credentialNamed(store, 'passkey', NAME)
     const { down, up } = this.sums
     const actual = [passkey?.downloadedBytes ?? 0, passkey?.uploadedBytes ?? 0, passkey?.peers ?? 0]
     const expected = [down, up, this.peers.size]
     if (actual.every((n, i) => n === expected[i])) return null
-    return `the ticket has ${actual.join(', ')} bytes down, up and peers; the history says ${expected.join(', ')}`
+    return `the passkey has ${actual.join(', ')} bytes down, up and peers; the history says ${expected.join(', ')}`
   }
 }

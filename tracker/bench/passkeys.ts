@@ -1,18 +1,18 @@
-// Benchmark: `npm run bench:tickets`, or `node tracker/bench/tickets.ts [count]`. Sends forged passkeys
+// Benchmark: `npm run bench:passkeys`, or `node tracker/bench/passkeys.ts [count]`. Sends forged passkeys
 // through the real packet code, and times the verification of valid and invalid ones. Fails if a forged
 // passkey is accepted, a peer is stored, or the timing reveals how much of a passkey is correct.
 
 import { randomBytes, randomFillSync } from 'node:crypto'
 import { encodeRequest } from '@skep/wire/udp-tracker.ts'
 import { Gate } from '../credentials/gate.ts'
-import { encodePasskey } from '../credentials/ticket.ts'
+import { encodePasskey } from '../credentials/passkey.ts'
 import { LocalReplica } from '../http/local.case.ts'
 import { addEntry } from '../swarm/credential-entry.ts'
 import { credentialKeys, credentialNamed } from '../swarm/credentials.ts'
 import { settingsEntry } from '../swarm/entry.ts'
 import { packetBench } from '../udp/fuzz.ts'
+import { UdpPasskeys } from '../udp/passkeys.ts'
 import { Inbox } from '../udp/slots.ts'
-import { UdpPasskeys } from '../udp/tickets.ts'
 
 const PASSKEY_COUNT = 1000
 /** Verifications per timed block, and the number of blocks per case. */
@@ -41,12 +41,12 @@ const replica = new LocalReplica()
 const { store } = replica
 const passkeys = Array.from({ length: PASSKEY_COUNT }, (_, i) => {
   const name = `client ${i}`
-  replica.propose(addEntry({ kind: 'ticket', name, madeSeconds: 1, mark: i, spare: randomBytes(64) }))
-  const { generation, ticketKey } = credentialKeys(store)
-  const { number } = credentialNamed(store, 'ticket', name)!
-  return encodePasskey({ key: ticketKey!, generation, number, expirySeconds: 0, infoHash: null })
+  replica.propose(addEntry({ kind: 'passkey', name, madeSeconds: 1, mark: i, spare: randomBytes(64) }))
+  const { generation, passkeyKey } = credentialKeys(store)
+  const { number } = credentialNamed(store, 'passkey', name)!
+  return encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null })
 })
-replica.propose(settingsEntry({ tickets: 'required' }))
+replica.propose(settingsEntry({ passkeys: 'required' }))
 
 const bench = packetBench(replica.buffers, { producer: replica.producer })
 const ADDRESS = Uint8Array.of(8, 8, 8, 8)
@@ -126,7 +126,7 @@ const began = performance.now()
 const accepted = tryForged()
 const seconds = (performance.now() - began) / 1000
 const stored = store.peerCount + bench.parked
-print(`${forged} forged tickets in ${seconds.toFixed(1)} s: ${accepted} let in, ${stored} peers stored`)
+print(`${forged} forged passkeys in ${seconds.toFixed(1)} s: ${accepted} let in, ${stored} peers stored`)
 const found = times()
 const right = found.get('right')!
 for (const [name, ns] of found)

@@ -14,31 +14,35 @@ type Series = {
 /** docs/reference/metrics.md has the same. */
 export const PASSKEY_METRICS: readonly Series[] = [
   {
-    ...{ name: 'skep_ticket_uploaded_bytes_total', kind: 'counter' },
-    ...{ help: 'Bytes that its clients say they gave', read: (t) => t.uploadedBytes },
+    ...{ name: 'skep_passkey_uploaded_bytes_total', kind: 'counter' },
+    ...{ help: 'Uploaded bytes reported by clients with this passkey', read: (t) => t.uploadedBytes },
   },
   {
-    ...{ name: 'skep_ticket_downloaded_bytes_total', kind: 'counter' },
-    ...{ help: 'Bytes that its clients say they took', read: (t) => t.downloadedBytes },
+    ...{ name: 'skep_passkey_downloaded_bytes_total', kind: 'counter' },
+    ...{ help: 'Downloaded bytes reported by clients with this passkey', read: (t) => t.downloadedBytes },
   },
   {
-    ...{ name: 'skep_ticket_announces_total', kind: 'counter' },
+    ...{ name: 'skep_passkey_announces_total', kind: 'counter' },
     ...{ help: 'Announces whose bytes were counted', read: (t) => t.announces },
   },
-  { ...{ name: 'skep_ticket_peers', kind: 'gauge' }, help: 'Peers there are with it', read: (t) => t.peers },
+  {
+    ...{ name: 'skep_passkey_peers', kind: 'gauge' },
+    help: 'Current peers with this passkey',
+    read: (t) => t.peers,
+  },
 ]
 
 /**
  * Yields the metrics in Prometheus text format 0.0.4, returning to the event loop between pages. `page`
  * returns the passkeys from a slot onward.
  */
-export async function* ticketMetrics(page: (slot: number) => CredentialPage): AsyncGenerator<string> {
+export async function* passkeyMetrics(page: (slot: number) => CredentialPage): AsyncGenerator<string> {
   for (const { name, help, kind, read } of PASSKEY_METRICS) {
     yield `# HELP ${name} ${help}\n# TYPE ${name} ${kind}\n`
     let slot = 0
     do {
       const { found, next } = page(slot)
-      yield found.map((passkey) => `${name}{ticket="${escaped(passkey.name)}"} ${read(passkey)}\n`).join('')
+      yield found.map((passkey) => `${name}{passkey="${escaped(passkey.name)}"} ${read(passkey)}\n`).join('')
       slot = next
       await setImmediate()
     } while (slot !== 0)

@@ -1,0 +1,74 @@
+// Lets the control API and the tracker API accept deprecated method names and JSON request fields, so that
+// older clients keep working during an upgrade. Responses always use the current names.
+
+import type { ConnectRouter } from '@connectrpc/connect'
+import type { UniversalHandler, UniversalServerRequest } from '@connectrpc/connect/protocol'
+import { DEPRECATED_METHODS, ENUM_PREFIX_ALIASES, REQUEST_FIELD_ALIASES } from '@skep/wire/proto/aliases.ts'
+
+/** Larger requests are passed on unchanged. Valid requests with a renamed field are far smaller. */
+const MAX_TRANSLATED_BYTES = 64 * 1024
+/** A message in a Connect stream follows a flags byte and a 32-bit length. */
+const ENVELOPE_BYTES = 5
+
+/** Matches a deprecated key and, if its value is an enum name, the prefix of that name. */
+const DEPRECATED_MEMBER = new RegExp(
+  `"(${Object.keys(REQUEST_FIELD_ALIASES).join('|')})"\\s*:\\s*` +
+    `(?:"(${Object.keys(ENUM_PREFIX_ALIASES).join('|')})(?=_[A-Z]+"))?`,
+  'g',
+)
+
+/** Adds support for deprecated names to the handlers that `router` already has. */
+export function acceptDeprecatedNames({ handlers }: ConnectRouter): void {
+  const renamed = Object.values(REQUEST_FIELD_ALIASES)
+  for (const [i, original] of [...handlers].entries()) {
+    const { method, requestPath } = original
+    const handler = method.input.fields.some(({ jsonName }) => renamed.includes(jsonName))
+      ? Object.assign((request: UniversalServerRequest) => original(translated(request)), original)
+      : original
+    handlers[i] = handler
+    const old = DEPRECATED_METHODS[method.name]
+    if (old !== undefined) handlers.push(atPath(handler, requestPath.replace(/\w+$/, old)))
+  }
+}
+
+const atPath = (handler: UniversalHandler, requestPath: string): UniversalHandler =>
+  Object.assign((request: UniversalServerRequest) => handler(request), handler, { requestPath })
+
+/** Returns an uncompressed JSON request with current field names. Returns other requests unchanged. */
+function translated(request: UniversalServerRequest): UniversalServerRequest {
+  const type = /^application\/(connect\+)?json/i.exec(request.header.get('content-type') ?? '')
+  const encoding = request.header.get(type?.[1] ? 'connect-content-encoding' : 'content-encoding')
+  if (type === null || (encoding ?? 'identity') !== 'identity') return request
+  const header = new Headers(request.header)
+  header.delete('content-length')
+  const body = translatedBody(request.body as AsyncIterable<Uint8Array>, type[1] !== undefined)
+  return { ...request, header, body }
+}
+
+/** Reads the body lazily, so that authorization still comes first. */
+async function* translatedBody(
+  body: AsyncIterable<Uint8Array>,
+  isStream: boolean,
+): AsyncGenerator<Uint8Array> {
+  const held: Uint8Array[] = []
+  let size = 0
+  for await (const chunk of body) {
+    held.push(chunk)
+    size += chunk.length
+    if (size > MAX_TRANSLATED_BYTES) yield* held.splice(0)
+  }
+  if (held.length === 0) return
+  const whole = Buffer.concat(held)
+  const start = isStream ? ENVELOPE_BYTES : 0
+  if (isStream && (size < start || whole.readUInt32BE(1) !== size - start)) return yield whole
+  // Latin-1 maps bytes to characters one to one, so all other bytes are preserved.
+  const text = whole
+    .toString('latin1', start)
+    .replace(
+      DEPRECATED_MEMBER,
+      (_, key: string, prefix?: string) =>
+        `"${REQUEST_FIELD_ALIASES[key]}":${prefix === undefined ? '' : `"${ENUM_PREFIX_ALIASES[prefix]}`}`,
+    )
+  if (isStream) whole.writeUInt32BE(text.length, 1)
+  yield Buffer.concat([whole.subarray(0, start), Buffer.from(text, 'latin1')])
+}

@@ -1,0 +1,47 @@
+// Log entries are a stored format. Their JSON must keep the names that older releases read and write.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { addEntry, revokeEntry } from './credential-entry.ts'
+import { bootstrapEntry, readBootstrapRecord, settingsEntry } from './entry.ts'
+import { limitsFor } from './layout.ts'
+import { DEFAULT_SETTINGS } from './settings.ts'
+
+const payload = (entry: Uint8Array): string => /\{".*\}/.exec(Buffer.from(entry).toString('latin1'))![0]
+
+test('settings and bootstrap entries store the passkey mode as `tickets`', () => {
+  assert.equal(payload(settingsEntry({ passkeys: 'required' })), '{"tickets":"required"}')
+  const record = {
+    clusterId: 'c'.repeat(32),
+    hashSeed: 5,
+    idKey: [1, 2],
+    hashKey: [1, 2, 3, 4],
+    limits: limitsFor(16 * 1024 * 1024, false),
+    settings: { ...DEFAULT_SETTINGS, passkeys: 'required' },
+    level: 4,
+  } as const
+  assert.deepEqual(JSON.parse(payload(bootstrapEntry(record))).settings, {
+    intervalSeconds: 1800,
+    intervalMaxSeconds: 3600,
+    numwantDefault: 50,
+    numwantMax: 200,
+    allowPrivate: 'auto',
+    publish: 'anyone',
+    lsd: false,
+    tickets: 'required',
+  })
+  assert.deepEqual(readBootstrapRecord(bootstrapEntry(record)), record)
+})
+
+test('credential entries store a passkey as a `ticket` with `peersMost`', () => {
+  const spare = Uint8Array.of(9)
+  assert.equal(
+    payload(addEntry({ kind: 'passkey', name: 'ada', maxPeers: 3, madeSeconds: 1, mark: 2, spare })),
+    '{"do":"add","kind":"ticket","name":"ada","infoHash":"","role":"","tokenHash":"","expirySeconds":0,' +
+      '"peersMost":3,"madeSeconds":1,"mark":2,"spare":"09"}',
+  )
+  assert.equal(
+    payload(revokeEntry({ kind: 'passkey', name: 'ada' })),
+    '{"do":"revoke","kind":"ticket","name":"ada"}',
+  )
+})
