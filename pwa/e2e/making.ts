@@ -64,6 +64,11 @@ export const moved: Scenario = {
   async play(world: World) {
     const agent = await world.agent('moved')
     await published(agent, 'song.bin', 1 << 18)
+    // Add it again as a download: an edit would stop a published torrent instead of lowering its progress.
+    const torrent = join(world.folder, 'song.torrent')
+    await agent.tell('export', 'song.bin', torrent)
+    await agent.tell('remove', 'song.bin')
+    await agent.tell('add', torrent, '--wait')
     mkdirSync(join(agent.downloads, 'music'))
     const page = await world.page(agent, PHONE)
     await page.getByRole('link', { name: /song.bin/ }).click()
