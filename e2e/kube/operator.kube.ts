@@ -124,7 +124,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       const wrong = seen.drift.map((d) => `${d.kind} ${d.name} absent=${d.absent}`)
       assert.deepEqual(wrong, [])
       assert.equal(seen.key?.names.length, 1)
-      assert.deepEqual(seen.config, { birth: 'create', clusterID: null })
+      assert.deepEqual(seen.config, { bootstrap: 'create', clusterID: null })
       assert.equal(resource.metadata.name, name)
     })
 
