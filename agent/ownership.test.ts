@@ -598,6 +598,22 @@ describe('move and rename', CONCURRENT, () => {
     })
   }
 
+  test('an interrupted move whose target was taken meanwhile fails visibly and can go elsewhere', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent)
+    await f.stop()
+    // The state after a crash just before the first file moves.
+    const path = join(f.home, `data/torrents/${torrent.infoHash}.json`)
+    const moving = { folder: f.path('done'), from: [f.downloads] }
+    fs.writeFileSync(path, JSON.stringify({ ...JSON.parse(fs.readFileSync(path, 'utf8')), ...moving }))
+    f.write({ 'done/album': USER })
+    await f.restart()
+    assert.match((await f.until(torrent, 'failed')).problem!, /done.album/)
+    await f.move(torrent, 'elsewhere')
+    await f.assertComplete(torrent)
+    f.assertFiles({ 'done/album': USER, ...filesOf(torrent, 'elsewhere') })
+  })
+
   test("a move onto the user's identical copy does not take ownership of it", async (t) => {
     const torrent = film()
     const f = await Fixture.start(t, filesOf(torrent, 'done'))

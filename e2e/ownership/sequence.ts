@@ -346,7 +346,16 @@ export class Sequence {
           this.c.count(published ? 'published data changed' : 'directory unusable')
           return false
         }
-        if (row.state === 'failed' && this.disturbed && !verified) {
+        if (this.moving.get(torrent) === 'pending' && this.disturbed && /^cannot move/.test(row.problem!)) {
+          // A name at the target was taken while the move was interrupted.
+          this.trace.push(`  move elsewhere, because it is ${fault}`)
+          await this.ask({
+            command: 'move',
+            torrent,
+            folder: join(this.roots[0], `free-${this.trace.length}`),
+          })
+          this.moving.set(torrent, 'done')
+        } else if (row.state === 'failed' && this.disturbed && !verified) {
           this.trace.push(`  verify, because it is ${fault}`)
           await this.ask({ command: 'verify', torrents: [torrent] })
           verified = true
