@@ -15,7 +15,7 @@ import { type Metainfo, swarmHashes } from '@skep/wire/metainfo.ts'
 import type { MediaFile } from './control/agent.ts'
 import { Refusal } from './control/refusal.ts'
 import { Diary } from './diary.ts'
-import { DataUnavailable } from './disk/ownership/place.ts'
+import { DataUnavailable } from './disk/ownership/errors.ts'
 import type { Deletion } from './disk/ownership/remove.ts'
 import { hashesOf, type Kept, withFileUrls } from './kept.ts'
 import type { MagnetRun } from './magnet.ts'
@@ -63,8 +63,11 @@ export class Entry {
   private opening: AbortController | null = null
   /** Of what is hashed then, 0 to 1. */
   private checked = 0
-  /** The missing or changed path that caused `failure`. The torrent restarts when the path changes. */
-  private awaited: { readonly path: string; readonly fingerprint: string | null } | null = null
+  /**
+   * The missing or changed paths that caused `failure`. `failed` and `last` are their fingerprints at the
+   * failure and at the last scan.
+   */
+  private awaited: { readonly paths: readonly string[]; readonly failed: string; last?: string } | null = null
   /** Another program has changed a file of the running torrent. The next `scan` restarts the torrent. */
   private stale = false
   /** Why it cannot go on without its user; null: it can. */
@@ -171,8 +174,11 @@ export class Entry {
       return checked
     }
     if (awaited === null) return 0
-    if ((await fingerprintOf(awaited.path)) !== awaited.fingerprint && this.awaited === awaited)
-      this.restart()
+    const fingerprint = await fingerprintOf(awaited.paths)
+    // A file that is being restored must not be checked before it is whole.
+    const isStable = fingerprint === awaited.last
+    awaited.last = fingerprint
+    if (isStable && fingerprint !== awaited.failed && this.awaited === awaited) this.restart()
     return 0
   }
 
@@ -352,6 +358,8 @@ export class Entry {
   /** Of version 2: with them the .torrent file is whole, for us after a restart, and for whoever gets it. */
   private async learntLayers(contents: Known): Promise<void> {
     this.contents = contents
+    // The existing files can be checked now.
+    if (!this.files!.ledger.placed) this.restart()
     const { infoHash, tiers } = this.kept
     // Else they are asked for again.
     await this.shared.keeping.saveTorrent(infoHash, torrentOf(contents, tiers)).catch(() => {})
@@ -389,7 +397,7 @@ export class Entry {
       if (operation.signal.aborted) this.recheck ??= recheck
       else this.fail(error as Error)
       if (error instanceof DataUnavailable)
-        this.awaited = { path: error.path, fingerprint: await fingerprintOf(error.path) }
+        this.awaited = { paths: error.paths, failed: await fingerprintOf(error.paths) }
     }
     if (magnet !== null) this.shared.peers.closeMagnet(magnet)
     this.magnet = null
@@ -411,7 +419,7 @@ export class Entry {
   }
 
   private onConflict(from: string, to: string): void {
-    const message = `${from} is not this torrent's data and was left as it is; the torrent uses ${to}`
+    const message = `${from} is taken by other data and was left as it is; the torrent uses ${to}`
     this.diary.note('conflict', message)
     this.shared.log.warn({ torrent: this.kept.name }, message)
   }
@@ -436,7 +444,7 @@ export class Entry {
       onConflict: (from, to) => this.onConflict(from, to),
     })
     // The permission covers the files that were there at the first start, and no later ones.
-    if (this.kept.overwrite) await this.note({ overwrite: false })
+    if (this.kept.overwrite && this.files!.ledger.placed) await this.note({ overwrite: false })
     if (this.runs) this.diary.note('started')
     this.limitRun()
     tellAll(this.run, this.kept)

@@ -166,13 +166,17 @@ export class KeptTorrents {
     const { infoHash } = kept
     this.next.set(infoHash, kept)
     const writing = this.writing.get(infoHash) ?? Promise.resolve()
-    const mine = writing
+    const mine: Promise<void> = writing
       .catch(() => {})
       .then(async () => {
         const last = this.next.get(infoHash)
         if (last === undefined) return
         this.next.delete(infoHash)
-        await written(join(this.folder, `${infoHash}.json`), JSON.stringify(last))
+        await written(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
+          // The callers whose changes this write has merged must try again, and not report success.
+          if (this.writing.get(infoHash) !== mine && !this.next.has(infoHash)) this.next.set(infoHash, last)
+          throw error
+        })
       })
     this.writing.set(infoHash, mine)
     const done = (): void => {

@@ -120,8 +120,11 @@ export class TorrentFiles {
   }
 }
 
-/** Returns a text that changes when a file or directory appears, disappears or is modified. */
-export async function fingerprintOf(path: string): Promise<string> {
-  const file = await fileAt(path)
-  return file === null ? String(await directoryId(path)) : `${file.id} ${file.sizeBytes} ${file.ctimeNs}`
+/** Returns a text that changes when one of the files or directories appears, disappears or is modified. */
+export async function fingerprintOf(paths: readonly string[]): Promise<string> {
+  const describe = async (path: string): Promise<string | null> => {
+    const file = await fileAt(path)
+    return file === null ? await directoryId(path) : `${file.id} ${file.sizeBytes} ${file.ctimeNs}`
+  }
+  return (await Promise.all(paths.map(describe))).join()
 }

@@ -312,10 +312,19 @@ export type KeptFile = {
    * | shared      | Another torrent uses the file.                                           |
    * | outside     | A symbolic link leads out of the directories that the agent may change.  |
    * | unreachable | `path` is the torrent's directory, which is missing.                     |
-   * | symlink     | A move does not take files out from behind a symbolic link.              |
+   * | symlink     | The file is behind a symbolic link.                                      |
+   * | readonly    | A move cannot delete the source, because its directory is read-only.     |
    * | duplicate   | The target of a move already had the same bytes.                         |
    */
-  readonly reason: 'adopted' | 'modified' | 'shared' | 'outside' | 'unreachable' | 'symlink' | 'duplicate'
+  readonly reason:
+    | 'adopted'
+    | 'modified'
+    | 'shared'
+    | 'outside'
+    | 'unreachable'
+    | 'symlink'
+    | 'readonly'
+    | 'duplicate'
 }
 /** `kept` lists at most 100 of the `keptCount` files. */
 export type KeptFiles = { readonly kept: readonly KeptFile[]; readonly keptCount: number }

@@ -137,6 +137,7 @@ const KEPT_BECAUSE: Readonly<Record<KeptFile['reason'], string>> = {
   outside: 'a symbolic link leads out of the allowed directories',
   unreachable: 'the directory is missing, so nothing in it was deleted',
   symlink: 'it is reached through a symbolic link',
+  readonly: 'its directory is read-only',
   duplicate: 'the target already had the same file',
 }
 

@@ -3,7 +3,7 @@
 
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/live-screen.ts'
-import { fitted } from '@skep/cli/screen.ts'
+import { fitted, harmless } from '@skep/cli/screen.ts'
 import type { Listed, TorrentRow } from '@skep/wire/control.ts'
 import type { Asked } from './call.ts'
 import type { AgentError, Link } from './link.ts'
@@ -61,6 +61,14 @@ export async function drawUntil(
 const settled = ({ state }: TorrentRow): boolean =>
   state === 'seeding' || state === 'failed' || state === 'paused'
 
+/** Tells the user about files that were saved under another name. */
+async function noteConflicts({ link, note }: Asked, torrent: string): Promise<void> {
+  const { log = [] } = await link.ask({ command: 'show', torrent, parts: ['log'] }).catch(() => ({ log: [] }))
+  const conflicts = log.filter(({ what }) => what === 'conflict')
+  for (const { about } of conflicts) note(harmless(about))
+  if (conflicts.length > 0) note('to replace such files instead, add the torrent with --overwrite')
+}
+
 /** Shows how far torrents are until all are complete; the exit code says whether they are. */
 export async function waitFor(asked: Asked, infoHashes: readonly string[]): Promise<number> {
   const mine = ({ torrents }: Listed): TorrentRow[] =>
@@ -90,5 +98,6 @@ export async function waitFor(asked: Asked, infoHashes: readonly string[]): Prom
     })
   }
   if (!asked.json) for (const torrent of last) asked.print(progressLine(torrent))
+  if (!asked.json) for (const { infoHash } of last) await noteConflicts(asked, infoHash)
   return last.length === infoHashes.length && last.every(({ state }) => state === 'seeding') ? OK : FAILURE
 }

@@ -27,6 +27,7 @@ export type Judge = {
   readonly sums: Sums
   /** False if the piece's expected hash is not known yet, as in a v2 torrent from a magnet link. */
   knows(piece: number): boolean
+  knowsAll(): boolean
   /** Of a piece whose bytes come one after the other. */
   digest(piece: number): Digest
   /** `sum`: as a hashing thread gives it for `sums`; null: there is none. */
@@ -50,6 +51,7 @@ export function judgeOf(contents: Contents, roots: PieceRoots | null, company: C
       sums: 'sha1',
       blockSum,
       knows: () => true,
+      knowsAll: () => true,
       digest: (piece) => sha1Digest(expected(piece), company),
       right: (piece, sum) => sum !== null && Buffer.compare(sum, expected(piece)) === 0,
     }
@@ -59,6 +61,7 @@ export function judgeOf(contents: Contents, roots: PieceRoots | null, company: C
     sums: 'tree',
     blockSum,
     knows: (piece) => roots.of(piece) !== null,
+    knowsAll: () => roots.complete,
     digest: (piece) => merkleDigest(() => roots.of(piece) ?? roots.known(piece)),
     right(piece, sum) {
       const expected = roots.of(piece)

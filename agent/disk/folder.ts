@@ -7,7 +7,8 @@ import { failure } from './file-state.ts'
 import type { Handles } from './handles.ts'
 import type { Part } from './hashing/job.ts'
 import type { Layout, Stretch } from './layout.ts'
-import { FileChanged, type FileGuard } from './ownership/guard.ts'
+import { FileChanged } from './ownership/errors.ts'
+import type { FileGuard } from './ownership/guard.ts'
 import type { Preallocate } from './preallocate.ts'
 
 export type FolderResources = { readonly handles: Handles; readonly preallocate: Preallocate | null }
@@ -33,14 +34,18 @@ export class Folder {
     this.aside = new Set(aside)
   }
 
-  /** Throws `FileChanged` or the file system's error. Any part of the range may then have been written. */
+  /**
+   * Writes a range within one piece. Throws `FileChanged` or the file system's error. Any part of the range
+   * may then have been written.
+   */
   async write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     while (this.still !== null) await this.still
+    const piece = Math.floor(offsetBytes / this.layout.contents.pieceLengthBytes)
     this.writes++
     try {
       for (const stretch of this.layout.stretches(offsetBytes, lengthOf(views))) {
         const { file, at } = this.locate(stretch)
-        await this.writeFile(file, at, cut(views, stretch))
+        await this.writeFile(file, at, cut(views, stretch), piece)
       }
     } finally {
       if (--this.writes === 0) this.onStill()
@@ -48,8 +53,11 @@ export class Folder {
   }
 
   /** Writes to one file. Without `views`, it only creates the file. */
-  async writeFile(file: number, at: number, views: readonly Uint8Array[]): Promise<void> {
+  async writeFile(file: number, at: number, views: readonly Uint8Array[], piece?: number): Promise<void> {
     await this.guard.write(file, {
+      piece,
+      // An inspection does not look at the path of a file that is aside.
+      cannotWait: this.aside.has(file),
       matches: async (handle) => {
         const existing = Buffer.allocUnsafe(lengthOf(views))
         const { bytesRead } = await handle.read(existing, 0, existing.length, at)

@@ -118,11 +118,12 @@ export class Proof {
   /** Pieces that are other than they have to be. */
   private async readBack(whole: readonly number[]): Promise<number[]> {
     const { files } = this.of
+    // A co-writer may have overwritten blocks of a piece between their arrival and its hash check.
+    const all = this.of.all || files.guard.ledger.coWriters.size > 0
     const pieces = new Set<number>()
     for (const file of whole) {
       const { first, last } = files.layout.piecesOf(file)!
-      for (let piece = first; piece <= last; piece++)
-        if (this.of.all || !this.of.hashed(piece)) pieces.add(piece)
+      for (let piece = first; piece <= last; piece++) if (all || !this.of.hashed(piece)) pieces.add(piece)
     }
     const bad: number[] = []
     let count = 0

@@ -9,7 +9,7 @@ import type { Judge } from './digest.ts'
 import type { Disk, Sharer } from './disk.ts'
 import type { Folder } from './folder.ts'
 import type { Part } from './hashing/job.ts'
-import { FileChanged } from './ownership/guard.ts'
+import { FileChanged } from './ownership/errors.ts'
 import { pause } from './pause.ts'
 import { Proof } from './proof.ts'
 import type { Resume } from './resume.ts'
@@ -81,6 +81,7 @@ export class Store implements Sharer {
     const { contents } = files.layout
     this.pieceLengthBytes = contents.pieceLengthBytes
     this.have = found.have
+    files.guard.ledger.have = found.have
     this.hashed = found.hashed
     this.partial = found.partial
     this.extra = found.extra
@@ -237,7 +238,7 @@ export class Store implements Sharer {
   private async saveAndRelease(): Promise<void> {
     await this.save()
     const { ledger } = this.files.guard
-    if (this.keeper === null || this.files.dirty.size > 0) return
+    if (this.keeper === null || this.files.dirty.size > 0 || ledger.coWriters.size > 0) return
     for (const file of ledger.files.keys()) ledger.update(file, { dirty: undefined })
     await ledger.commit()
   }
@@ -323,7 +324,9 @@ export class Store implements Sharer {
     const partial = await arrivals.settle(this.refused === 0).catch(() => arrivals.settle(false))
     await guard.settle()
     // A file that is written from here on no longer matches its saved mark, so the next start hashes it.
-    const marks = [...guard.marks]
+    // The same goes for all files if a co-writer may have added pieces that this torrent lacks.
+    const mayLag = guard.ledger.coWriters.size > 0 && this.missing > 0
+    const marks = guard.marks.map((mark) => (mayLag ? null : mark))
     const have = Uint8Array.from(this.have)
     const unproven = new Set(this.proof.unproven)
     const aside = new Set(files.aside)

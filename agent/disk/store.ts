@@ -3,6 +3,7 @@
 import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import type { Contents } from '../../wire/contents.ts'
+import { bytesOfBits } from '../torrent/bits.ts'
 import type { PieceRoots } from '../torrent/piece-roots.ts'
 import { judgeOf } from './digest.ts'
 import type { Disk } from './disk.ts'
@@ -12,8 +13,8 @@ import { Layout } from './layout.ts'
 import type { LegacyHistory } from './ownership/decide.ts'
 import { FileGuard } from './ownership/guard.ts'
 import type { TorrentData } from './ownership/inspect.ts'
-import { Ledger } from './ownership/ledger.ts'
-import { type PlaceOptions, placeFiles } from './ownership/place.ts'
+import { isWritable, Ledger } from './ownership/ledger.ts'
+import { awaitsHashes, type PlaceOptions, placeFiles } from './ownership/place.ts'
 import { type Resume, readResume, writeResume } from './resume.ts'
 import { Store, type StoreEvents } from './storage.ts'
 import { replaceFile } from './whole-file.ts'
@@ -39,6 +40,11 @@ export type StoreOptions = DataOptions &
     /** Returns JSON to store with the resume data. It comes back as `Store.extra`. */
     readonly extra?: () => unknown
   }
+
+/** A library on a read-only disk can be seeded without its empty files. */
+function unlessReadOnly(error: NodeJS.ErrnoException): void {
+  if (error.code !== 'EROFS' && error.code !== 'EACCES') throw error
+}
 
 /** Returns the stored resume data, or null if it is missing or invalid. */
 export async function loadResume(contents: Contents, stateFile: string): Promise<Resume | null> {
@@ -67,6 +73,24 @@ export async function loadData(contents: Contents, disk: Disk, options: DataOpti
   }
 }
 
+/** Returns a store without files or pieces, for a torrent that must get its piece hashes from peers first. */
+async function openIdle({ layout, ledger, disk, judge }: TorrentData, on: StoreEvents): Promise<Store> {
+  const { registry, handles } = disk
+  const rootId = (await directoryId(ledger.root)) ?? ''
+  const guard = new FileGuard({ ledger, registry, handles, rootId, marks: ledger.files.map(() => null) })
+  const none = (): Uint8Array => new Uint8Array(bytesOfBits(layout.contents.piecesCount))
+  const found = {
+    have: none(),
+    hashed: none(),
+    partial: new Map(),
+    unproven: new Set<number>(),
+    extra: null,
+    judge,
+  }
+  on.failed('waiting for peers to send the piece hashes that are needed to check the existing files')
+  return new Store(new Folder(layout, disk, guard), found, disk, on, null)
+}
+
 /**
  * Opens the torrent's files below the directory `root`. Calls `on.buffers` before it resolves. Rejects with
  * `DataUnavailable` if files are missing or published files have changed.
@@ -80,6 +104,7 @@ export async function openStore(
 ): Promise<Store> {
   const data = await loadData(contents, disk, options)
   const { layout, ledger, judge, saved } = data
+  if (await awaitsHashes(data, root, options)) return await openIdle(data, on)
   const { states, have, hashed, partial } = await placeFiles(data, root, options)
   const rootId = (await directoryId(root)) ?? ''
   // An unchanged file keeps its saved mark, so that a new hard link does not become the baseline.
@@ -87,11 +112,14 @@ export async function openStore(
     isUnchanged(saved?.marks[file] ?? null, now) ? saved!.marks[file]! : now,
   )
   const guard = new FileGuard({ ledger, registry: disk.registry, handles: disk.handles, rootId, marks })
+  for (const [file, state] of states.entries())
+    if (state !== null && isWritable(ledger.files[file]!.role)) ledger.written.set(file, state)
   if (options.onConflict !== undefined) guard.onConflict = options.onConflict
   const files = new Folder(layout, disk, guard, saved?.aside)
   try {
     for (const [file, { lengthBytes, padding }] of contents.files.entries())
-      if (lengthBytes === 0 && !padding && marks[file] === null) await files.writeFile(file, 0, [])
+      if (lengthBytes === 0 && !padding && marks[file] === null)
+        await files.writeFile(file, 0, []).catch(unlessReadOnly)
   } catch (error) {
     await files.close()
     throw error

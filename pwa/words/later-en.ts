@@ -64,6 +64,7 @@ export const laterEn = {
     outside: 'Behind a link that leads out of the allowed folders',
     unreachable: 'The folder is missing',
     symlink: 'Behind a symbolic link',
+    readonly: 'Its folder is read-only',
     duplicate: 'The destination already had the same file',
   },
   moreFiles: (n: number) => `and ${n} more`,

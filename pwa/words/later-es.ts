@@ -64,6 +64,7 @@ export const laterEs: LaterWords = {
     outside: 'Tras un enlace que sale de las carpetas permitidas',
     unreachable: 'Falta la carpeta',
     symlink: 'Tras un enlace simbólico',
+    readonly: 'Su carpeta es de solo lectura',
     duplicate: 'El destino ya tenía el mismo archivo',
   },
   moreFiles: (n) => `y ${n} más`,

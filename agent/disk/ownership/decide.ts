@@ -12,8 +12,10 @@ export type Evidence = {
   incomplete: boolean
   /** A piece that lies entirely within this file fails. */
   differs: boolean
-  /** A piece that passed at the last save no longer does. `proven` means that no missing file explains it. */
+  /** A piece that passed at the last save no longer does. `proven` means that no other file explains it. */
   lost: 'no' | 'maybe' | 'proven'
+  /** All pieces passed at the last save, so the agent has had no reason to write the file since. */
+  wasComplete: boolean
   /** A failing piece has bytes other than zero in this file. */
   nonzero: boolean
   /** Such a piece was not a partial piece at the last save. */
@@ -30,11 +32,13 @@ export type Facts = {
   readonly saved: Mark | null
   readonly now: FileState
   readonly evidence: Evidence
-  /** The file is a plain, writable file in an allowed directory, and no other torrent uses it. */
+  /**
+   * The file is a plain, writable file with one name in an allowed directory, and no other torrent uses it.
+   */
   readonly exclusive: boolean
   /** Some piece of the torrent passes in the existing files. */
   readonly related: boolean
-  /** The path was reserved for this torrent before the file appeared. */
+  /** The previous process had reserved the path for this torrent, and may have crashed. */
   readonly reserved: boolean
   /** The user allows the agent to overwrite existing files. */
   readonly overwrite: boolean
@@ -59,7 +63,9 @@ export function decide(facts: Facts): Decision {
   if (now.sizeBytes > length) return 'conflict'
   if (isUnrecorded && exclusive) return 'created'
   const looksLikeDownload = facts.related || now.sizeBytes === length
-  if (!evidence.nonzero && looksLikeDownload && exclusive && now.links === 1n) return 'resumed'
+  // An earlier version may have been resuming the file. Its partial pieces are then the agent's own.
+  const wasResumed = record.role === 'legacy' && isUnchanged(facts.saved, now) && !evidence.unrecorded
+  if ((!evidence.nonzero || wasResumed) && looksLikeDownload && exclusive) return 'resumed'
   // Only pieces that it shares with other files fail. Downloaded data is compared with it, never written.
   return now.sizeBytes === length && !evidence.differs ? 'adopted' : 'conflict'
 }
@@ -70,7 +76,8 @@ function isStillOwned({ record, saved, now, evidence, lengthBytes }: Facts): boo
   if (isUnchanged(saved, now)) return true
   const untouched = sameSizeAndTime(saved, now)
   if (!untouched && !hasId(now, record.id)) return false
-  if (!untouched && !record.dirty) return evidence.lost === 'no' && !evidence.unrecorded && !evidence.foreign
+  if (!untouched && (!record.dirty || evidence.wasComplete))
+    return evidence.lost === 'no' && !evidence.unrecorded && !evidence.foreign
   // A crash, a remount or a change of permissions. The file may hold writes that were never recorded.
   return evidence.lost !== 'proven' && (record.role === 'overwrite' || !evidence.foreign)
 }
@@ -86,20 +93,24 @@ export type LegacyHistory = {
 const CLOCK_LAG_MS = 10
 
 /** An existing file of a torrent that a version without a ledger added. */
-export type LegacyFile = { readonly file: number; readonly now: FileState; readonly incomplete: boolean }
+export type LegacyFile = { readonly file: number; readonly now: FileState; readonly evidence: Evidence }
 
 /**
  * Returns the indexes of the files that a version without a ledger created. Such a file was created and
- * modified after the torrent was added. The complete ones count only if the torrent has downloaded enough
- * bytes for all of them; otherwise the user may have copied them there.
+ * modified after the torrent was added, and holds only data that a download can leave. The complete ones
+ * count only if the torrent has downloaded enough bytes for all of them; otherwise the user may have copied
+ * them there.
  */
 export function legacyDownloads(files: readonly LegacyFile[], history: LegacyHistory): Set<number> {
   const addedNs = BigInt(Math.floor(history.addedAt) - CLOCK_LAG_MS) * 1_000_000n
   const newer = files.filter(
-    ({ now }) => now.mtimeNs >= addedNs && (now.createdNs === 0n || now.createdNs >= addedNs),
+    ({ now, evidence }) =>
+      now.mtimeNs >= addedNs &&
+      (now.createdNs === 0n || now.createdNs >= addedNs) &&
+      (evidence.verified || !evidence.unrecorded),
   )
   let completeBytes = 0
-  for (const { now, incomplete } of newer) if (!incomplete) completeBytes += Number(now.sizeBytes)
+  for (const { now, evidence } of newer) if (!evidence.incomplete) completeBytes += Number(now.sizeBytes)
   const downloaded = history.downloadedBytes > 0 && history.downloadedBytes >= completeBytes
-  return new Set(newer.filter(({ incomplete }) => incomplete || downloaded).map(({ file }) => file))
+  return new Set(newer.filter(({ evidence }) => evidence.incomplete || downloaded).map(({ file }) => file))
 }

@@ -1,11 +1,12 @@
 // Reads the pieces that fail their hash check, to tell holes and interrupted writes from another file's data.
 
 import { hasBit } from '../../torrent/bits.ts'
-import type { FileState } from '../file-state.ts'
+import { type FileState, sameSizeAndTime } from '../file-state.ts'
 import type { Folder } from '../folder.ts'
 import type { Stretch } from '../layout.ts'
 import type { Resume } from '../resume.ts'
 import type { Evidence } from './decide.ts'
+import { DataUnavailable } from './errors.ts'
 
 /** An interrupted write ends at a multiple of this within the file, or at a block boundary. */
 const PAGE_BYTES = 4096
@@ -48,12 +49,15 @@ export class EvidenceReader {
       incomplete: false,
       differs: false,
       lost: 'no',
+      wasComplete: true,
       nonzero: false,
       unrecorded: false,
       foreign: false,
     }
     const { first, last } = files.layout.piecesOf(file) ?? { first: 0, last: -1 }
     for (let piece = first; piece <= last; piece++) {
+      const wasSaved = saved !== null && hasBit(saved.have, piece)
+      evidence.wasComplete &&= wasSaved
       if (hasBit(have, piece)) {
         evidence.verified = true
         continue
@@ -63,21 +67,29 @@ export class EvidenceReader {
       const known = isKnown(piece)
       const stretches = this.stretchesOf(piece)
       if (known && stretches.length === 1) evidence.differs = true
-      if (known && saved !== null && hasBit(saved.have, piece) && evidence.lost !== 'proven') {
+      // A changed neighbor explains why a shared piece fails in a file whose size and mtime are the same.
+      const isExplained =
+        wasSaved && !this.isTouched(file) && stretches.some((one) => this.isTouched(one.file))
+      if (known && wasSaved && evidence.lost !== 'proven') {
         const { offsetBytes, lengthBytes } = stretches.find((stretch) => stretch.file === file)!
         const truncated = states[file]!.sizeBytes < BigInt(offsetBytes + lengthBytes)
-        evidence.lost = failed.has(piece) || truncated ? 'proven' : 'maybe'
+        evidence.lost = (failed.has(piece) && !isExplained) || truncated ? 'proven' : 'maybe'
       }
       if (!read || evidence.foreign) continue
       signal.throwIfAborted()
       const fills = await this.fillsOf(piece)
       if (fills.get(file) === 'zeros') continue
       evidence.nonzero = true
-      if (!known) continue
+      if (!known || isExplained) continue
       evidence.unrecorded ||= saved?.partial.has(piece) !== true
       evidence.foreign = !this.endsLikeAWrite(file) || fills.values().every((fill) => fill === 'dense')
     }
     return evidence
+  }
+
+  private isTouched(file: number): boolean {
+    const { files, saved, states } = this.pieces
+    return !files.aside.has(file) && !sameSizeAndTime(saved?.marks[file] ?? null, states[file]!)
   }
 
   private stretchesOf(piece: number): Stretch[] {
@@ -106,6 +118,17 @@ export class EvidenceReader {
     return fills
   }
 
+  /** An unreadable file never passes for an empty one. If it is the torrent's own, no decision is made. */
+  private onUnreadable(file: number, bytes: Buffer, { syscall, message }: NodeJS.ErrnoException): void {
+    const { ledger } = this.pieces.files.guard
+    const path = ledger.pathOf(file)
+    if (syscall !== undefined && ledger.files[file]!.role !== 'none')
+      throw new DataUnavailable(`cannot check the files: ${message}. Check its permissions and its disk`, [
+        path,
+      ])
+    bytes.fill(1)
+  }
+
   private async fillOf({ file, offsetBytes, lengthBytes }: Stretch): Promise<Fill> {
     const { files, states } = this.pieces
     const size = files.aside.has(file) ? 0 : Number(states[file]?.sizeBytes ?? 0)
@@ -113,8 +136,7 @@ export class EvidenceReader {
     let [data, gaps] = [false, end < offsetBytes + lengthBytes]
     for (let at = offsetBytes; at < end && !(data && gaps); ) {
       const bytes = Buffer.allocUnsafe(Math.min(end - at, READ_BYTES - (at % PAGE_BYTES)))
-      // An unreadable file must never pass for an empty one.
-      await files.readFile(file, at, [bytes]).catch(() => bytes.fill(1))
+      await files.readFile(file, at, [bytes]).catch((error) => this.onUnreadable(file, bytes, error))
       for (let from = 0; from < bytes.length; ) {
         const to = Math.min(bytes.length, from + PAGE_BYTES - ((at + from) % PAGE_BYTES))
         if (bytes.compare(ZEROS, 0, to - from, from, to) === 0) gaps = true

@@ -3,6 +3,7 @@
 
 import { constants } from 'node:fs'
 import { type FileHandle, open } from 'node:fs/promises'
+import { hasBit } from '../../torrent/bits.ts'
 import {
   directoryId,
   type FileState,
@@ -15,20 +16,11 @@ import {
   stateOf,
 } from '../file-state.ts'
 import type { Handles } from '../handles.ts'
+import { FileChanged } from './errors.ts'
 import { isWritable, type Ledger } from './ledger.ts'
 import { deletePartsFile, Paths } from './paths.ts'
 import type { Registry } from './registry.ts'
 import { copyFile } from './transfer.ts'
-
-/** A file is no longer as the torrent left it. The torrent must be closed and inspected again. */
-export class FileChanged extends Error {
-  readonly path: string
-
-  constructor(path: string) {
-    super(`${path} was changed or removed by another program`)
-    this.path = path
-  }
-}
 
 /** Opening a FIFO must not block. */
 const NONBLOCK = constants.O_NONBLOCK ?? 0
@@ -50,6 +42,10 @@ export type GuardOptions = {
 }
 
 export type Write = {
+  /** The piece that the bytes belong to, if any. */
+  readonly piece?: number | undefined
+  /** If a file has appeared at the path, use a numbered name instead of throwing `FileChanged`. */
+  readonly cannotWait?: boolean
   /** True if an adopted file already holds the bytes. */
   matches(file: FileHandle): Promise<boolean>
   apply(file: FileHandle): Promise<void>
@@ -101,6 +97,7 @@ export class FileGuard {
     return this.enqueue(file, async () => {
       if (!this.bursts.has(file) && !(await this.startBurst(file, write))) return
       try {
+        if (this.isWrittenByOther(file, write.piece)) return
         await this.handles.use(this.keyOf(file), true, () => this.openToWrite(file), write.apply)
       } finally {
         this.bursts.get(file)!.refresh()
@@ -165,6 +162,18 @@ export class FileGuard {
     return `${this.key}/${file}`
   }
 
+  /** True if a co-writer has verified the piece in this file. Unverified blocks must not replace it. */
+  private isWrittenByOther(file: number, piece: number | undefined): boolean {
+    const { coWriters, files } = this.ledger
+    if (piece === undefined || coWriters.size === 0) return false
+    return coWriters
+      .values()
+      .some(
+        (other) =>
+          other.files[file]!.id === files[file]!.id && other.have !== null && hasBit(other.have, piece),
+      )
+  }
+
   private isBusy(file: number): boolean {
     return this.ledger.writing.has(file)
   }
@@ -193,8 +202,8 @@ export class FileGuard {
   private async startBurst(file: number, write: Write): Promise<boolean> {
     const { ledger } = this
     const path = ledger.pathOf(file)
-    if (ledger.files[file]!.role === 'published') throw new FileChanged(path)
-    if (this.marks[file] === null) await this.registry.exclusive(path, () => this.create(file))
+    if (!ledger.placed || ledger.files[file]!.role === 'published') throw new FileChanged(path)
+    if (this.marks[file] === null) await this.registry.exclusive(path, () => this.create(file, write))
     else {
       const now = await fileAt(path)
       if (!this.isExpected(file, now, isUnchanged)) throw new FileChanged(path)
@@ -237,7 +246,7 @@ export class FileGuard {
   }
 
   /** Creates the file under its reserved name, or under a numbered name if that one has been taken. */
-  private async create(file: number): Promise<void> {
+  private async create(file: number, { cannotWait }: Write): Promise<void> {
     const { ledger, paths } = this
     if (!(await this.isRootThere()))
       throw failure('ENOENT', `the directory ${ledger.root} is missing: is its disk connected?`)
@@ -251,6 +260,8 @@ export class FileGuard {
       return
     }
     const before = ledger.pathOf(file)
+    // The user may have put the torrent's own file there. An inspection finds out.
+    if (now !== null && !cannotWait && file !== ledger.partsFile) throw new FileChanged(before)
     ledger.update(file, { ...(await paths.vacant(file, record)), role: 'none' })
     await ledger.flush()
     this.onConflict(before, ledger.pathOf(file))

@@ -132,11 +132,24 @@ export async function recordVerdicts(
   }
   ledger.inherited.clear()
   ledger.placed = true
+  ledger.justLoaded = false
   await ledger.commit()
 }
 
-const isUntouchedAdoption = ({ record, saved, now }: Facts, { recheck }: InspectOptions): boolean =>
-  record.role === 'adopted' && recheck !== true && isUnchanged(saved, now)
+/** True for an adopted file that an earlier inspection has accepted and that needs no new decision. */
+function isUntouchedAdoption(
+  {
+    record,
+    lengthBytes,
+    saved,
+    now,
+    evidence,
+  }: Pick<Facts, 'record' | 'lengthBytes' | 'saved' | 'now' | 'evidence'>,
+  { recheck }: InspectOptions,
+): boolean {
+  const matches = now.sizeBytes === BigInt(lengthBytes) && !evidence.differs
+  return record.role === 'adopted' && recheck !== true && matches && isUnchanged(saved, now)
+}
 
 function ownsPartsFile({ ledger, saved }: TorrentData, now: FileState): boolean {
   const { role, id } = ledger.files[ledger.partsFile]!
@@ -198,23 +211,26 @@ async function gatherFacts(
     const now = states[file]!
     if (now === null) continue
     const mark = saved?.marks[file] ?? null
-    const { role } = ledger.files[file]!
-    const isSettled = isUnchanged(mark, now) && (isWritable(role) || (role === 'adopted' && !options.recheck))
-    const read = !isSettled && role !== 'published' && options.only?.(file) !== false
-    const evidence = await reader.about(file, read)
+    const summary = await reader.about(file, false)
+    const record = ledger.files[file]!
+    const known = { record, lengthBytes, saved: mark, now, evidence: summary }
+    const isSettled =
+      (isWritable(record.role) && isUnchanged(mark, now)) || isUntouchedAdoption(known, options)
+    const read = !isSettled && record.role !== 'published' && options.only?.(file) !== false
+    const evidence = read && summary.incomplete ? await reader.about(file, true) : summary
     facts.set(file, {
-      record: effectiveRecord(data, file, now, evidence.incomplete),
-      lengthBytes,
-      saved: mark,
-      now,
+      ...known,
+      record: effectiveRecord(data, file, now, evidence),
       evidence,
       exclusive: false,
       related: false,
-      reserved: ledger.placed,
+      reserved: ledger.justLoaded,
       overwrite: options.overwrite === true,
     })
     const isComplete = !evidence.incomplete && now.sizeBytes === BigInt(lengthBytes)
-    if (read && !isComplete && !now.symlink && (now.mode & 0o222) !== 0) candidates.set(file, now)
+    // A write would also change the file under each of its other names.
+    const isPlain = !now.symlink && now.links === 1n && (now.mode & 0o222) !== 0
+    if (read && !isComplete && isPlain) candidates.set(file, now)
   }
   resolveLegacyRoles(facts, data.history)
   const users = await disk.registry.usersOf(ledger, candidates)
@@ -225,17 +241,15 @@ async function gatherFacts(
   return facts
 }
 
-/** Replaces the role `legacy` in `facts` with `created` or `adopted`. */
+/** Gives the role `created` to the `legacy` files in `facts` that an earlier version downloaded. */
 function resolveLegacyRoles(facts: Map<number, Facts>, history: LegacyHistory | null): void {
   const legacy = [...facts]
     .filter(([, { record }]) => record.role === 'legacy')
-    .map(([file, { now, evidence }]) => ({ file, now, incomplete: evidence.incomplete }))
+    .map(([file, { now, evidence }]) => ({ file, now, evidence }))
   const created = history === null ? null : legacyDownloads(legacy, history)
   for (const { file, now } of legacy)
-    facts.set(file, {
-      ...facts.get(file)!,
-      record: created?.has(file) ? { role: 'created', id: now.id, dirty: true } : { role: 'adopted' },
-    })
+    if (created?.has(file))
+      facts.set(file, { ...facts.get(file)!, record: { role: 'created', id: now.id, dirty: true } })
 }
 
 /** Returns the record to decide by, which lets a torrent join a co-writer. */
@@ -243,12 +257,12 @@ function effectiveRecord(
   data: TorrentData,
   file: number,
   now: FileState,
-  incomplete: boolean,
+  evidence: Facts['evidence'],
 ): Facts['record'] {
   const { ledger, disk } = data
   const record = ledger.files[file]!
   if (record.role === 'legacy') return record
-  const joins = isWritable(record.role) || (incomplete && record.role !== 'published')
+  const joins = isWritable(record.role) || (evidence.incomplete && record.role !== 'published')
   const mayHaveCoWriter = joins && !isUnchanged(data.saved?.marks[file] ?? null, now)
   const coWriter = mayHaveCoWriter ? disk.registry.coWriter(ledger, file, now) : undefined
   return coWriter === undefined ? record : { ...coWriter.files[file]!, dirty: true }

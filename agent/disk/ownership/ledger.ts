@@ -90,14 +90,20 @@ export class Ledger {
   files: FileRecord[] = []
   /** False while the paths are only proposed. Nothing is stored or written until the torrent is placed. */
   placed = false
+  /** True from `load` until the first inspection. The previous process may have crashed. */
+  justLoaded = false
   /** Absolute paths of the directories that the agent created. */
   readonly directories = new Set<string>()
   /** Files that this process is writing right now. Not stored. */
   readonly writing = new Set<number>()
-  /** The state of files after this process last wrote them. Not stored. */
+  /** The state of writable files after this process last wrote or inspected them. Not stored. */
   readonly written = new Map<number, Mark>()
   /** Files that another torrent has handed over, until the next inspection is recorded. Not stored. */
   readonly inherited = new Map<number, Mark>()
+  /** Torrents with the same data that have written to the same files in this process. Not stored. */
+  readonly coWriters = new Set<Ledger>()
+  /** The verified pieces since the torrent was last opened, high bit first. Not stored. */
+  have: Uint8Array | null = null
   private path: string | null
   private changes: string[] = []
   /** The file on disk is missing or may end in a torn line, so nothing can be appended to it. */
@@ -141,6 +147,7 @@ export class Ledger {
       else if (change.file < this.files.length) this.files[change.file] = change.record
     }
     this.placed = true
+    this.justLoaded = true
     this.needsSnapshot = rest.length !== 1 || rest[0] !== ''
   }
 

@@ -3,7 +3,7 @@
 // created and synced its copy.
 
 import { constants } from 'node:fs'
-import { access, mkdir, stat, statfs } from 'node:fs/promises'
+import { access, mkdir, stat, statfs, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { hasBit } from '../../torrent/bits.ts'
 import {
@@ -20,7 +20,7 @@ import { adaptPaths, safeName } from '../names.ts'
 import { syncFolder } from '../whole-file.ts'
 import { type Inspection, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
 import { fullPath, type Ledger, type Location } from './ledger.ts'
-import { Paths } from './paths.ts'
+import { isWritablePath, Paths } from './paths.ts'
 import { detach, forgetLostPieces } from './place.ts'
 import { parentsOf, sameEntry, type User } from './registry.ts'
 import { findUsers, handOver, isTorrentData, type KeptFile } from './release.ts'
@@ -29,7 +29,7 @@ import { copyFile, linkFile, recoverTransfers, renameFile, sameBytes } from './t
 /**
  * | action    | what happens                                                                   |
  * | retarget  | Only the record changes: there is no source, or the target is the same file.   |
- * | reuse     | The target already has the same bytes. It is adopted and the source stays.     |
+ * | reuse     | The target already has the same bytes. It is adopted.                          |
  * | move      | The file is renamed, or copied and then deleted.                               |
  * | duplicate | The source stays for its other users. The target is a hard link or a copy.     |
  * | detach    | The source is not the torrent's data and stays. Its verified pieces are copied. |
@@ -39,6 +39,10 @@ type Step = {
   readonly target: Location
   readonly action: 'retarget' | 'reuse' | 'move' | 'duplicate' | 'detach'
   readonly users: readonly User[]
+  /** For `reuse`: the source is a download that no torrent needs any more, so it is deleted. */
+  readonly isRedundant?: boolean
+  /** For `duplicate`: why the source stays. */
+  readonly reason?: KeptFile['reason']
 }
 
 /** Unit of `st_blocks` in stat(2). */
@@ -64,7 +68,9 @@ export async function moveFiles(
   await recoverTransfers(ledger)
   const current = ledger.files.map(({ path }) => path.split(sep))
   const targets = adaptPaths(current, await nameRulesAt(root, current))
-  return await relocate(data, root, new Map(targets.map((path, file) => [file, path.join(sep)])), onPlanned)
+  const paths = new Map(targets.map((path, file) => [file, path.join(sep)]))
+  // Torrents that share files are often moved together. Each must see what the one before it has done.
+  return await data.disk.registry.exclusive(`move to ${root}`, () => relocate(data, root, paths, onPlanned))
 }
 
 /**
@@ -183,16 +189,61 @@ async function plan(
         'EACCES',
         `cannot move into ${join(root, blocked)}: it is not a directory that the agent may write to`,
       )
-    const isOwn = inspection.verdicts[file] === 'created' && (await paths.isInAllowedDirectory(record))
-    return allUsers.has(file) || (!isOwn && (await paths.crossesLink(record))) ? 'duplicate' : 'move'
+    return 'move'
   }
   const steps: Step[] = []
   for (const [file, path] of targets) {
     const target = { root, path }
-    if (ledger.pathOf(file) !== fullPath(target))
-      steps.push({ file, target, action: await actionFor(file, target), users: allUsers.get(file) ?? [] })
+    if (ledger.pathOf(file) === fullPath(target)) continue
+    const step = { file, target, action: await actionFor(file, target), users: allUsers.get(file) ?? [] }
+    const reason = step.action === 'move' ? await reasonToStay(data, paths, step) : null
+    if (reason !== null) steps.push({ ...step, action: 'duplicate', reason })
+    else
+      steps.push({
+        ...step,
+        isRedundant: step.action === 'reuse' && (await isRedundant(data, inspection, paths, step)),
+      })
   }
-  return steps
+  // A symbolic link may point at another file of the torrent, so it is followed before that file moves.
+  return steps.sort((a, b) => Number(a.action === 'move') - Number(b.action === 'move'))
+}
+
+/** Returns why a file must not be taken from its place, or null if it can be. */
+async function reasonToStay(
+  { ledger }: TorrentData,
+  paths: Paths,
+  { file, users }: Step,
+): Promise<KeptFile['reason'] | null> {
+  const record = ledger.files[file]!
+  if (users.length > 0) return 'shared'
+  if (await paths.crossesLink(record)) return 'symlink'
+  return (await isWritablePath(dirname(fullPath(record)))) ? null : 'readonly'
+}
+
+/**
+ * True if the source of a `reuse` step can be deleted. The target must be known to be another file and not a
+ * view of the source: a second hard link, or a copy that the agent has made for another torrent.
+ */
+async function isRedundant(
+  data: TorrentData,
+  inspection: Inspection,
+  paths: Paths,
+  step: Step,
+): Promise<boolean> {
+  const { file, target } = step
+  if (inspection.verdicts[file] !== 'created' || (await reasonToStay(data, paths, step)) !== null)
+    return false
+  const there = await fileAt(fullPath(target))
+  if (there === null || (await paths.crossesLink(target))) return false
+  if (sameInode(inspection.states[file]!, there)) return true
+  return data.disk.registry.ledgers
+    .values()
+    .some(({ files }) =>
+      files.some(
+        (record) =>
+          record.role === 'created' && record.id === there.id && fullPath(record) === fullPath(target),
+      ),
+    )
 }
 
 /** Throws if the target is not writable, or ENOSPC if the files from other file systems do not fit. */
@@ -262,7 +313,11 @@ class Mover {
       ledger.update(file, target)
     } else if (action === 'reuse') {
       ledger.update(file, { ...target, role: record.role === 'published' ? 'published' : 'adopted' })
-      this.kept.push({ path, reason: 'duplicate' })
+      if (step.isRedundant && isUnchanged(this.inspection.states[file]!, await fileAt(path))) {
+        ledger.update(file, { role: 'created', id: (await fileAt(fullPath(target)))?.id })
+        await ledger.sync()
+        await unlink(path)
+      } else this.kept.push({ path, reason: 'duplicate' })
     } else {
       ledger.update(file, { role: 'none' })
       await detach(this.data, this.inspection, file, await this.paths.vacant(file, target))
@@ -277,7 +332,7 @@ class Mover {
     await this.paths.removeEmptyDirectories(this.vacated)
   }
 
-  private async transfer({ file, target, action, users }: Step, state: FileState): Promise<boolean> {
+  private async transfer({ file, target, action, users, reason }: Step, state: FileState): Promise<boolean> {
     const { ledger, signal, progress } = this.data
     const record = ledger.files[file]!
     await this.paths.createDirectories(target)
@@ -300,8 +355,7 @@ class Mover {
         signal,
         onBytes,
       })
-    if (action === 'duplicate')
-      this.kept.push({ path: fullPath(record), reason: users.length > 0 ? 'shared' : 'symlink' })
+    if (action === 'duplicate') this.kept.push({ path: fullPath(record), reason: reason! })
     else if (record.role !== 'created') this.vacated.push(record)
     return !done
   }

@@ -14,6 +14,9 @@ export class Paths {
   private readonly registry: Registry
   /** The roots of the files before the operation. */
   private readonly roots: ReadonlySet<string>
+  /** The paths of this torrent, and those of other torrents by top-level path. */
+  private own: Reservations | null = null
+  private readonly others = new Map<string, Promise<Reservations>>()
   /** Whether a resolved directory is in the allowed zone. */
   private readonly allowed = new Map<string, boolean>()
 
@@ -30,11 +33,7 @@ export class Paths {
 
   /** True if the file is in an allowed directory and its permissions let the agent write it. */
   async mayWrite(location: Location): Promise<boolean> {
-    const permitted = await access(fullPath(location), constants.W_OK).then(
-      () => true,
-      () => false,
-    )
-    return permitted && (await this.isInAllowedDirectory(location))
+    return (await isWritablePath(fullPath(location))) && (await this.isInAllowedDirectory(location))
   }
 
   /** True if a symbolic link lies on the way from the root to the file. */
@@ -60,8 +59,10 @@ export class Paths {
    */
   async vacant(file: number, wanted: Location): Promise<Location> {
     const { root } = wanted
-    const own = new Reservations()
-    for (const [other, record] of this.ledger.files.entries()) if (other !== file) own.add(record.path)
+    if (this.own === null) {
+      this.own = new Reservations()
+      for (const record of this.ledger.files) this.own.add(record.path)
+    }
     let { path } = wanted
     const blocked = await this.blockedDirectory(wanted)
     if (blocked !== null) {
@@ -71,8 +72,13 @@ export class Paths {
     }
     const base = path
     for (let number = 2; ; number++) {
-      const others = await this.registry.reservedPaths(this.ledger, root, [topOf(path)])
-      if (!own.has(path) && !others.has(path) && !(await exists(join(root, path)))) return { root, path }
+      const isReserved =
+        (path !== this.ledger.files[file]!.path && this.own.has(path)) ||
+        (await this.reservedByOthers(root, path))
+      if (!isReserved && !(await exists(join(root, path)))) {
+        this.own.add(path)
+        return { root, path }
+      }
       path = join(dirname(base), numbered(basename(base), number, true))
     }
   }
@@ -107,6 +113,14 @@ export class Paths {
     }
   }
 
+  private async reservedByOthers(root: string, path: string): Promise<boolean> {
+    const top = topOf(path)
+    const reserved = this.others.getOrInsertComputed(join(root, top), () =>
+      this.registry.reservedPaths(this.ledger, root, top),
+    )
+    return (await reserved).has(path)
+  }
+
   private async isAllowed(directory: string, root: string): Promise<boolean> {
     const real = await realpath(directory).catch(() => null)
     if (real === null) return false
@@ -130,6 +144,13 @@ export async function deletePartsFile(ledger: Ledger): Promise<void> {
   ledger.update(ledger.partsFile, { role: 'none', id: undefined })
   await rmdir(dirname(path)).catch(() => {})
 }
+
+/** False if permissions or a read-only mount forbid changes to a file or directory. */
+export const isWritablePath = (path: string): Promise<boolean> =>
+  access(path, constants.W_OK).then(
+    () => true,
+    () => false,
+  )
 
 /** Returns false if the name is already taken. */
 const createDirectory = (path: string): Promise<boolean> =>

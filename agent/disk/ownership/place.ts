@@ -6,9 +6,19 @@ import { mkdir } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import type { Contents } from '../../../wire/contents.ts'
 import { hasBit } from '../../torrent/bits.ts'
-import { directoryId, exists, type FileState, failure, fileAt, isUnchanged, stateOf } from '../file-state.ts'
+import {
+  directoryId,
+  exists,
+  type FileState,
+  failure,
+  fileAt,
+  isUnchanged,
+  sameSizeAndTime,
+  stateOf,
+} from '../file-state.ts'
 import { nameRulesAt } from '../name-rules.ts'
 import { namesOf, numbered, spelledPaths } from '../names.ts'
+import { DataUnavailable } from './errors.ts'
 import { openChecked } from './guard.ts'
 import { type Inspection, type InspectOptions, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
 import { isWritable, type Location } from './ledger.ts'
@@ -16,16 +26,7 @@ import { Paths } from './paths.ts'
 import { topOf } from './registry.ts'
 import { copyFile, type Range, recoverTransfers } from './transfer.ts'
 
-/** The torrent cannot run until files come back or the user acts. */
-export class DataUnavailable extends Error {
-  /** The missing or changed path. Opening the torrent again is worthwhile once this path changes. */
-  readonly path: string
-
-  constructor(message: string, path: string) {
-    super(message)
-    this.path = path
-  }
-}
+const MAX_WATCHED_FILES = 16
 
 export type PlaceOptions = Omit<InspectOptions, 'only'> & {
   /** The torrent was made from its files, so they are never written. */
@@ -61,6 +62,7 @@ export async function placeFiles(
   const paths = new Paths(ledger, data.disk.registry)
   for (const [file, verdict] of inspection.verdicts.entries()) {
     if (verdict === 'conflict') {
+      data.signal.throwIfAborted()
       const before = ledger.pathOf(file)
       const target = await paths.vacant(file, { root, path: ledger.files[file]!.path })
       states[file] = await detach(data, inspection, file, target)
@@ -70,6 +72,22 @@ export async function placeFiles(
   }
   await ledger.commit()
   return { ...inspection, states }
+}
+
+/**
+ * True if a new v2 torrent finds existing files but lacks the piece hashes to check them. It cannot be placed
+ * until peers have sent the hashes.
+ */
+export async function awaitsHashes(
+  { layout, ledger, judge }: TorrentData,
+  root: string,
+  options: PlaceOptions,
+): Promise<boolean> {
+  const { contents } = layout
+  if (ledger.placed || options.published || judge.knowsAll()) return false
+  const paths = await defaultPaths(contents, root, options.names)
+  ledger.propose(root, paths, 'none')
+  return await exists(join(root, topOf(paths[0]!)))
 }
 
 /** Returns the path of each file below `root` that the torrent tries first. */
@@ -114,7 +132,7 @@ async function withTakenPaths(
   inspection: Inspection,
 ): Promise<Inspection> {
   const { root, files } = ledger
-  const reserved = await disk.registry.reservedPaths(ledger, root, [topOf(files[0]!.path)])
+  const reserved = await disk.registry.reservedPaths(ledger, root, topOf(files[0]!.path))
   const paths = new Paths(ledger, disk.registry)
   const topExists = await exists(join(root, topOf(files[0]!.path)))
   const verdicts = [...inspection.verdicts]
@@ -140,29 +158,39 @@ function isUnrelated({ layout, judge }: TorrentData, { verdicts, verified }: Ins
 const missingRoot = (root: string): DataUnavailable =>
   new DataUnavailable(
     `the directory ${root} is missing: is its disk connected? If the files are elsewhere now, move the torrent there`,
-    root,
+    [root],
   )
 
 /** Throws `DataUnavailable` if files are missing or published files have changed. */
-function requireData({ ledger }: TorrentData, { verdicts }: Inspection, options: PlaceOptions): void {
+function requireData(
+  { ledger, saved }: TorrentData,
+  { verdicts, states }: Inspection,
+  options: PlaceOptions,
+): void {
   const { published, recheck, isWanted } = options
   const having = (wanted: string): number[] =>
     [...verdicts.keys()].filter((file) => verdicts[file] === wanted)
   const describe = (files: readonly number[]): string =>
     ledger.pathOf(files[0]!) + (files.length > 1 ? ` and ${files.length - 1} more` : '')
+  const watched = (files: readonly number[]): string[] =>
+    files.slice(0, MAX_WATCHED_FILES).map((file) => ledger.pathOf(file))
   const missing = having('missing').filter((file) => published || (!recheck && isWanted?.(file) !== false))
   if (missing.length > 0) {
     const remedy = published ? '' : ', or verify the torrent to download them again'
     throw new DataUnavailable(
       `files are missing: ${describe(missing)}. If their disk is not connected, connect it. Otherwise restore them, move the torrent to where they are now${remedy}`,
-      ledger.pathOf(missing[0]!),
+      watched(missing),
     )
   }
-  const changed = having('changed')
+  // An unchanged file can fail because it shares a piece with the one that was edited.
+  const failing = having('changed')
+  const edited = failing.filter((file) => !sameSizeAndTime(saved?.marks[file] ?? null, states[file]!))
+  const touched = failing.filter((file) => !isUnchanged(saved?.marks[file] ?? null, states[file]!))
+  const changed = [edited, touched].find((files) => files.length > 0) ?? failing
   if (changed.length > 0)
     throw new DataUnavailable(
       `its files have changed since it was published: ${describe(changed)}. Restore them, or remove the torrent and publish them again`,
-      ledger.pathOf(changed[0]!),
+      watched(changed),
     )
 }
 

@@ -51,17 +51,17 @@ export class Registry {
 
   /**
    * Returns a test for the paths below `root` that other torrents have reserved, as a file or a directory.
-   * Only paths that start with one of `tops` are covered. Of two unplaced torrents, the older one wins.
+   * Only paths that start with `top` are covered. Of two unplaced torrents, the older one wins.
    */
-  async reservedPaths(ledger: Ledger, root: string, tops: readonly string[]): Promise<Reservations> {
+  async reservedPaths(ledger: Ledger, root: string, top: string): Promise<Reservations> {
     const reservations = new Reservations()
-    const wanted = new Set(tops.map(foldCase))
+    const wanted = foldCase(top)
     const rootId = await directoryId(root)
     let older = true
     for (const other of [...this.ledgers]) {
       if (other === ledger) older = false
       if (other === ledger || other.files.length === 0 || !(older || other.placed)) continue
-      if (!wanted.has(foldedTop(other.files[0]!)) || isSameData(ledger.contents, other.contents)) continue
+      if (foldedTop(other.files[0]!) !== wanted || isSameData(ledger.contents, other.contents)) continue
       if (other.root === root || (await directoryId(other.root)) === rootId) reservations.addFiles(other)
     }
     return reservations
@@ -69,19 +69,22 @@ export class Registry {
 
   /**
    * Returns another torrent with identical piece hashes whose own writes explain the file's current state.
-   * Such torrents write the same bytes, so they can download into one file.
+   * Such torrents can download into one file. The two are recorded as each other's `coWriters`.
    */
   coWriter(ledger: Ledger, file: number, now: FileState): Ledger | undefined {
-    return this.ledgers
+    const found = this.ledgers
       .values()
       .find(
         (other) =>
           other !== ledger &&
           other.files[file]?.id === now.id &&
           isWritable(other.files[file].role) &&
-          (other.writing.has(file) || isUnchanged(other.written.get(file) ?? null, now)) &&
+          explains(other, file, now) &&
           isSameData(ledger.contents, other.contents),
       )
+    if (found !== undefined) ledger.coWriters.add(found)
+    found?.coWriters.add(ledger)
+    return found
   }
 
   /** Runs `work` after all earlier work under the same `key` has ended. */
@@ -129,6 +132,12 @@ export function parentsOf(path: string): string[] {
   return parents
 }
 
+/** True if the torrent's writes led to the state `now`, or it has checked and written the file since. */
+function explains({ writing, written }: Ledger, file: number, now: FileState): boolean {
+  const mark = written.get(file)
+  return writing.has(file) || (mark !== undefined && (isUnchanged(mark, now) || mark.ctimeNs > now.ctimeNs))
+}
+
 export const topOf = (path: string): string => path.split(sep, 1)[0]!
 
 /** A cache, because each new torrent is compared with all others. */
@@ -146,16 +155,23 @@ export async function sameEntry(a: string, b: string, { links }: FileState): Pro
   )
 }
 
-/** True if the hashes prove that two torrents have the same files in the same order. */
+/** True if two torrents have the same files and pieces, by the hashes that their pieces are checked with. */
 function isSameData(a: Contents, b: Contents): boolean {
   const equal = (x: Uint8Array | null, y: Uint8Array | null): boolean =>
-    x !== null && y !== null && Buffer.compare(x, y) === 0
-  if (a.files.length !== b.files.length) return false
-  if (a.files.some(({ lengthBytes }, i) => lengthBytes !== b.files[i]!.lengthBytes)) return false
+    x === null || y === null ? x === y : Buffer.compare(x, y) === 0
+  // A hybrid is checked by SHA-1 alone, so its v2 roots prove nothing.
+  const isV2Only = a.pieceHashes === null
   return (
-    (a.pieceLengthBytes === b.pieceLengthBytes && equal(a.pieceHashes, b.pieceHashes)) ||
-    a.files.every(
-      (file, i) => file.padding || !file.lengthBytes || equal(file.piecesRoot, b.files[i]!.piecesRoot),
-    )
+    a.pieceLengthBytes === b.pieceLengthBytes &&
+    a.files.length === b.files.length &&
+    equal(a.pieceHashes, b.pieceHashes) &&
+    a.files.every(({ lengthBytes, padding, piecesRoot }, i) => {
+      const other = b.files[i]!
+      return (
+        lengthBytes === other.lengthBytes &&
+        padding === other.padding &&
+        (!isV2Only || equal(piecesRoot, other.piecesRoot))
+      )
+    })
   )
 }

@@ -1,6 +1,7 @@
 // Deletes a torrent's files for `remove --data`, and reports the files that stay.
 
 import { unlink } from 'node:fs/promises'
+import { dirname } from 'node:path'
 import { directoryId, fileAt, isUnchanged } from '../file-state.ts'
 import { inspect, type TorrentData } from './inspect.ts'
 import type { Ledger, Location } from './ledger.ts'
@@ -49,13 +50,18 @@ export async function deleteFiles(
     const created = inspection.verdicts[file] === 'created'
     const isDeletable =
       created || (options.adopted && mayDelete(file) && isTorrentData(data, inspection, file))
-    // Deleting a symbolic link takes nothing from the torrents that use its target.
-    const others = state.symlink ? undefined : users.get(file)
-    if (others !== undefined) {
+    // Deleting a symbolic link takes nothing from the torrents that use its target directly.
+    const others = users.get(file)?.filter((user) => !state.symlink || user.symlink) ?? []
+    if (others.length > 0) {
       kept.push({ path, reason: 'shared' })
       if (created) for (const heir of handOver(ledger, state, others)) heirs.add(heir)
     } else if (!isDeletable) kept.push({ path, reason: record.role === 'created' ? 'modified' : 'adopted' })
     else if (!(await paths.isInAllowedDirectory(record))) kept.push({ path, reason: 'outside' })
+    else if (
+      !(created && options.adopted) &&
+      (await paths.crossesLink({ ...record, path: dirname(record.path) }))
+    )
+      kept.push({ path, reason: 'symlink' })
     else if (!isUnchanged(state, await fileAt(path))) kept.push({ path, reason: 'modified' })
     else
       try {

@@ -1,0 +1,153 @@
+// File ownership at its edges: hard links, linked directories, crashes, upgrades and torrents that share
+// files.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import * as fs from 'node:fs'
+import { join } from 'node:path'
+import { describe, test } from 'node:test'
+import { album, CONCURRENT, crossSeed, edited, Fixture, filesOf, film } from './ownership.case.ts'
+import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+
+describe('links', CONCURRENT, () => {
+  test('overwrite leaves a file that has a second hard link', async (t) => {
+    const [mine, torrent] = [randomBytes(100_000), film()]
+    const f = await Fixture.start(t, { 'film.mkv': mine })
+    fs.linkSync(f.path('film.mkv'), join(f.outside, 'library.mkv'))
+    await f.download(torrent, { overwrite: true })
+    f.assertFiles({ 'film.mkv': mine, 'film (2).mkv': torrent.data })
+  })
+
+  for (const adopted of [false, true])
+    test(`remove leaves a library in a linked directory (adopted: ${adopted})`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t), album()]
+      if (adopted) f.write(filesOf(torrent))
+      else await f.download(torrent)
+      fs.mkdirSync(f.path('library'))
+      fs.renameSync(f.path('album'), f.path('library/album'))
+      f.symlink('library/album', 'album')
+      await f.add(torrent)
+      const { kept } = await f.removeData(torrent, { adopted })
+      assert.deepEqual(
+        kept.map(({ reason }) => reason),
+        ['symlink', 'symlink'],
+      )
+      f.assertFiles(filesOf(torrent, 'library'))
+    })
+
+  test('remove leaves a symbolic link that another torrent seeds through', async (t) => {
+    const torrent = film()
+    const f = await Fixture.start(t, { original: torrent.data })
+    f.symlink('original', 'film.mkv')
+    for (const one of [torrent, crossSeed(torrent)]) await f.add(one)
+    await f.removeData(torrent, { adopted: true })
+    f.assertFile('film.mkv', torrent.data)
+  })
+
+  test('move follows a link to another file of the same torrent', async (t) => {
+    const data = randomBytes(40_000)
+    const torrent = testTorrent('twice', { a: data, b: data })
+    const f = await Fixture.start(t, { 'twice/a': data })
+    f.symlink('twice/a', 'twice/b')
+    await f.add(torrent)
+    await f.move(torrent, 'done')
+    await f.assertComplete(torrent)
+  })
+})
+
+describe('files that share a piece', CONCURRENT, () => {
+  const filmWithNfo = () =>
+    testTorrent('Film', { 'film.mkv': randomBytes(40_000), 'z.nfo': randomBytes(700) })
+
+  test('an edit after a crash is kept although a deleted neighbor hides it', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
+    await f.download(torrent)
+    const ledger = join(f.home, 'data/torrents', `${torrent.infoHash}.files`)
+    const beforeShutdown = fs.readFileSync(ledger)
+    await f.stop()
+    fs.writeFileSync(ledger, beforeShutdown)
+    const mine = { 'Film/film.mkv': edited(torrent.files[0]!.data, 39_000) }
+    f.write(mine)
+    fs.rmSync(f.path('Film/z.nfo'))
+    await f.restart()
+    await f.removeData(torrent)
+    f.assertFiles(mine)
+  })
+
+  test('an edited neighbor does not keep remove from deleting a file with new permissions', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
+    await f.download(torrent)
+    await f.run('pause', torrent)
+    const mine = { 'Film/z.nfo': edited(torrent.files[1]!.data) }
+    f.write(mine)
+    fs.chmodSync(f.path('Film/film.mkv'), 0o640)
+    await f.removeData(torrent)
+    f.assertFiles(mine)
+  })
+
+  test('a published torrent names the edited file, not its neighbor', async (t) => {
+    const torrent = filmWithNfo()
+    const f = await Fixture.start(t, filesOf(torrent))
+    const published = await f.publish('Film')
+    await f.run('pause', published)
+    f.write({ 'Film/z.nfo': edited(torrent.files[1]!.data) })
+    await f.run('resume', published)
+    assert.match((await f.until(published, 'failed')).problem!, /published: \S+z\.nfo\. /)
+  })
+})
+
+describe('sharing and adoption', CONCURRENT, () => {
+  for (const order of [
+    [0, 1],
+    [1, 0],
+  ])
+    test(`moving both users of a download leaves no orphan (order ${order})`, async (t) => {
+      const [f, first] = [await Fixture.start(t), film()]
+      const torrents = [first, crossSeed(first)]
+      await f.download(first)
+      await f.add(torrents[1]!)
+      for (const index of order) await f.move(torrents[index]!, 'done')
+      f.assertFiles(filesOf(first, 'done'))
+      for (const torrent of torrents) await f.removeData(torrent)
+      f.assertFiles({})
+    })
+
+  test('correct files that appear while the torrent waits for peers are adopted', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.add(torrent)
+    f.write(filesOf(torrent))
+    await f.fetch(torrent)
+    f.assertFiles(filesOf(torrent))
+  })
+})
+
+describe('upgrading from 0.4.0', CONCURRENT, () => {
+  test("a user's file without any of the torrent's pieces is not deleted", async (t) => {
+    const [f, torrent] = [await Fixture.create(t), film()]
+    const mine = { 'film.mkv': randomBytes(30_001) }
+    f.write(mine)
+    f.writeOldState(torrent, { pieces: 0 })
+    await f.restart()
+    await f.removeData(torrent)
+    f.assertFiles(mine)
+  })
+
+  test("another client's partial download is resumed in place", async (t) => {
+    const [f, torrent] = [await Fixture.create(t), film()]
+    f.write({ 'film.mkv': torrent.data.subarray(0, PIECE_BYTES) })
+    f.writeOldState(torrent, { pieces: 1, fields: { addedAt: Date.now() + 60_000 } })
+    await f.restart()
+    await f.fetch(torrent)
+    f.assertFiles(filesOf(torrent))
+  })
+
+  test('a file that is too long does not count as complete', async (t) => {
+    const [f, torrent] = [await Fixture.create(t), film()]
+    const mine = Buffer.concat([torrent.data, randomBytes(60_000)])
+    f.write({ 'film.mkv': mine })
+    f.writeOldState(torrent, { fields: { addedAt: Date.now() + 60_000 } })
+    await f.restart()
+    await f.assertComplete(torrent)
+    f.assertFile('film.mkv', mine)
+  })
+})
