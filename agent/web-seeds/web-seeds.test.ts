@@ -121,7 +121,7 @@ test('a server in trouble is asked again later, not at once', async (t) => {
   const got = await download(t, [url])
   const seeds = got.run.webSeeds!
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
-  assert.equal(seeds.view[0]!.problem, '127.0.0.1 answers 503')
+  assert.equal(seeds.view[0]!.problem, '127.0.0.1 responded with HTTP status 503')
   seeds.tick(performance.now() + 50_000)
   assert.equal(got.run.connections.size, 0)
   seeds.tick(performance.now() + 61_000)
